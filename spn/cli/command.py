@@ -166,11 +166,20 @@ class TraceCommand(Command):
     """A command that reads profiling traces."""
 
     mark: Mark = None
-    column: Annotated[str | None, option('Column of a table, such as wait or "Closed - Opened", or timer of a log.', "NAME")] = None
+    column: Annotated[
+        str | None,
+        option('Column of a table, such as wait or "Closed - Opened", or timer of a log.', "NAME"),
+    ] = None
     unit: Annotated[str | None, option("Unit of the durations in a table or log.", "U")] = None
-    where: Annotated[list[str] | None, option("Read only rows such as Agent=A1.", "CONDITION")] = None
-    counts: Annotated[str | None, option("Column that says how often a row occurred.", "NAME")] = None
-    dates: Annotated[Literal["dmy", "mdy", "ymd"] | None, option("Order of day, month and year.")] = None
+    where: Annotated[list[str] | None, option("Read only rows such as Agent=A1.", "CONDITION")] = (
+        None
+    )
+    counts: Annotated[str | None, option("Column that says how often a row occurred.", "NAME")] = (
+        None
+    )
+    dates: Annotated[
+        Literal["dmy", "mdy", "ymd"] | None, option("Order of day, month and year.")
+    ] = None
     decimal: Annotated[str | None, option("Decimal mark of a table: . or ,", "MARK")] = None
     sheet: Annotated[str | None, option("Sheet of a workbook.", "NAME")] = None
     pattern: Annotated[

@@ -101,7 +101,9 @@ class FitDurations(TraceCommand):
             from spn.viz.plot import Plot, fit_charts
 
             charts = fit_charts(self._sample(fit), fit.distribution.cdf, fit.distribution.quantile)
-            Plot(charts, f"{fit.source.rpartition(' in ')[0]}: {distribution_text(fit.distribution)}").save(self.plot)
+            Plot(
+                charts, f"{fit.source.rpartition(' in ')[0]}: {distribution_text(fit.distribution)}"
+            ).save(self.plot)
             print_note(f"wrote {self.plot}")
         print_json(data) if self.json else print_blocks(blocks)
         return Code.OK

@@ -12,8 +12,12 @@ from spn.traces.labels import UNITS
 
 HOUR = UNITS["h"]
 SIGNIFICANCE = 0.001
-MIN_VARIATION = 0.05  # coefficient of variation of the hourly rates, below which queues hardly differ
-MIN_PER_DAY = 10  # At this mean, a day without arrivals has a probability of 5e-5, so it was closed.
+MIN_VARIATION = (
+    0.05  # coefficient of variation of the hourly rates, below which queues hardly differ
+)
+MIN_PER_DAY = (
+    10  # At this mean, a day without arrivals has a probability of 5e-5, so it was closed.
+)
 MIN_EXPECTED = 2  # arrivals in each hour of the day, for the chi-squared approximation
 _PER_LINE = 12
 

@@ -122,7 +122,9 @@ def _read_table(sample: Sample) -> dict[str, Ints]:
         times = parse_durations(loaded[column], find_scale(column, options, sheet.path))
         if (times < 0).any():
             help = "durations must be finite and non-negative"
-            raise loaded[column].make_error(np.argmax(times < 0), "is not a valid duration", help)
+            raise loaded[column].make_error(
+                int(np.argmax(times < 0)), "is not a valid duration", help
+            )
         durations[column] = times
     _check_columns(sample, durations)
     order = shuffle_counted(loaded[counts[0]]) if counts else slice(None)

@@ -380,13 +380,19 @@ def _read_rate(where: str, row: Row, plan: TrainingPlan, inputs: Inputs) -> floa
         others = [rate for name, rate in (times | rates).items() if name != STEPS]
         rates[STEPS] = _choose_reading(where, rates[STEPS], plan.workers, others)
     if unknown and not (times or rates):
-        help = "give the samples per device and pass as -p batch=N, and their tokens as -p sequence=N"
-        raise make_run_error(where, f"has {unknown}, but how many a step processes is unknown", help)
+        help = (
+            "give the samples per device and pass as -p batch=N, and their tokens as -p sequence=N"
+        )
+        raise make_run_error(
+            where, f"has {unknown}, but how many a step processes is unknown", help
+        )
     values = [*times.values(), *rates.values()]
     if not values:
         raise make_run_error(where, "must have a positive number for its step time or throughput")
     if max(values) > MAX_DISAGREEMENT * min(values):
-        listed = ", ".join(f"{n.rpartition(':')[2]} gives {x:.4g}" for n, x in (times | rates).items())
+        listed = ", ".join(
+            f"{n.rpartition(':')[2]} gives {x:.4g}" for n, x in (times | rates).items()
+        )
         help = "keep one column; rates are summed over all workers"
         raise make_run_error(where, f"contradicts itself: {listed} steps/s", help)
     return values[0] * (1 if times else _count_steps_per_applied(plan, inputs))

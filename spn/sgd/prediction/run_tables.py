@@ -51,6 +51,7 @@ _RATE_NAMES = {
     SAMPLE_RATES[1]: "tok(en)?s?",
 }
 _EACH = re.compile(r" ?per (gpu|device|worker|rank|chip|card)\b")
+_NODES = re.compile(r"(?i)(n|num|#)?[ _]?(nodes|machines|hosts)")
 _PER_STEP = re.compile(r"(?i) ?(/| per )(it|iter|iteration|step|batch)$")
 _UNKNOWN_RATE = re.compile("throughput|speed|rate|value|perf")
 _SPEED_WORDS = re.compile(
@@ -123,11 +124,18 @@ def _name_rate(title: str) -> str:
     for name, nouns in _RATE_NAMES.items():
         # Without "per", step_s is a time. A digit would be a factor.
         per = "(per )?" if name in SAMPLE_RATES else "per "
-        if re.fullmatch(rf"({nouns}) {per}(s|secs?|second)", words.strip()) and not re.search(r"\d", title):
+        if re.fullmatch(rf"({nouns}) {per}(s|secs?|second)", words.strip()) and not re.search(
+            r"\d", title
+        ):
             if not is_each:
                 return name
             return name + PER_WORKER if name in SAMPLE_RATES else _BAR
     return ""
+
+
+def _is_rate(cell: str) -> bool:
+    match = _AMOUNT.fullmatch(cell)
+    return bool(match and _name_rate(match["unit"]))
 
 
 def _convert_rate(name: str, value: Any) -> Row:
@@ -155,7 +163,9 @@ def _read_table(
             raise
         # A table of runs takes no options.
         help = "edit the table so that it has one reading" if "--" in first.help else first.help
-        raise make_run_error("the measured runs", f"cannot be read: {first.message}", help) from None
+        raise make_run_error(
+            "the measured runs", f"cannot be read: {first.message}", help
+        ) from None
     for line, row in zip(columns[0].lines, rows, strict=True):
         yield f"line {line} of {path}", row
 
@@ -224,15 +234,14 @@ def _find_workers(columns: list[Series]) -> Series:
         raise _make_header_error(columns, problem if columns[0].texts else "no rows")
     workers = by_title["workers" if "workers" in names else names[0]]
     path, title = workers.sheet.path, workers.column.text
+    help = "give the number of all devices in a column named workers"
     for name in names:
         if title != "workers" and by_title[name].texts != workers.texts:
-            help = "name the column with the number of all devices workers"
             raise make_run_error(path, f"has different numbers in {title} and {name}", help)
-    for series in columns:
-        if re.fullmatch(r"(?i)(n|num|#)?[ _]?(nodes|machines|hosts)", series.column.text):
-            if title != "workers" and len(set(series.texts)) > 1 and len(set(workers.texts)) == 1:
-                problem = f"has the same {title} for different {series.column.text}"
-                raise make_run_error(path, problem, "name the column with the number of all devices workers")
+    is_constant = title != "workers" and len(set(workers.texts)) == 1
+    for name in filter(_NODES.fullmatch, by_title):
+        if is_constant and len(set(by_title[name].texts)) > 1:
+            raise make_run_error(path, f"has the same {title} for different {name}", help)
     return workers
 
 
@@ -250,7 +259,9 @@ def _list_settings(series: Series, unit: str, keeps_numbers: bool) -> list[Any]:
     texts = ["" if cell in MISSING - {"None"} else cell for cell in series.texts]
     if not all(cell == "" or NUMBER.fullmatch(cell) for cell in texts):
         return [cell.lower() if cell.lower() in ("true", "false") else cell for cell in texts]
-    numbers = ["" if np.isnan(x) else int(x) if x % 1 == 0 else x for x in parse_numbers(series).tolist()]
+    numbers = [
+        "" if np.isnan(x) else int(x) if x % 1 == 0 else x for x in parse_numbers(series).tolist()
+    ]
     if keeps_numbers and not unit:
         return numbers
     return [f"{number} {unit}".strip() if number != "" else "" for number in numbers]
@@ -276,8 +287,10 @@ def _is_speed(series: Series) -> bool:
         return True
     if parse_label(f"{title} time").is_per_step and _is_step_time(f"{title} time"):
         return classify_column(series.texts) is Content.DURATION
-    has_rates = any(_PER_STEP.search(cell) or _name_rate(cell.lstrip("0123456789.,")) for cell in series.texts)
-    return has_rates or (bool(_UNKNOWN_RATE.search(words)) and not _SPEED_WORDS.sub("", words).strip())
+    has_rates = any(_PER_STEP.search(cell) or _is_rate(cell) for cell in series.texts)
+    return has_rates or (
+        bool(_UNKNOWN_RATE.search(words)) and not _SPEED_WORDS.sub("", words).strip()
+    )
 
 
 def _split_amounts(series: Series) -> tuple[list[float], list[str]]:
@@ -285,7 +298,9 @@ def _split_amounts(series: Series) -> tuple[list[float], list[str]]:
     matches = [_AMOUNT.fullmatch(cell) for cell in series.texts]
     texts = [m["number"] if m else cell for m, cell in zip(matches, series.texts, strict=True)]
     numbers = parse_numbers(replace(series, texts=texts))
-    factors = [{"K": 1e3, "M": 1e6}.get((m["suffix"] or "").upper(), 1) if m else 1 for m in matches]
+    factors = [
+        {"K": 1e3, "M": 1e6}.get((m["suffix"] or "").upper(), 1) if m else 1 for m in matches
+    ]
     return (numbers * factors).tolist(), [m["unit"] if m else "" for m in matches]
 
 
@@ -293,12 +308,14 @@ def _read_speeds(series: Series, units: Sequence[str] | None, *, is_alone: bool)
     """Convert a column of speeds. The unit is that of the cell, the heading or the column `unit`."""
     title = series.column.text
     cells = [_PER_STEP.sub("", cell) for cell in series.texts]
-    if _is_step_time(title) or classify_column(cells) is Content.DURATION:
-        if not any(_name_rate(cell.lstrip("0123456789.,")) for cell in cells):
-            return _read_times(replace(series, texts=cells), units)
+    has_times = _is_step_time(title) or classify_column(cells) is Content.DURATION
+    if has_times and not any(map(_is_rate, cells)):
+        return _read_times(replace(series, texts=cells), units)
     rows: list[Row] = []
     for k, (number, unit) in enumerate(zip(*_split_amounts(series), strict=True)):
-        name = _name_rate(unit) if unit else _name_rate(title) or _name_rate(units[k] if units else "")
+        name = (
+            _name_rate(unit) if unit else _name_rate(title) or _name_rate(units[k] if units else "")
+        )
         if name in SAMPLE_RATES and _EACH.search(" ".join(split_words(title))):
             name += PER_WORKER
         if np.isnan(number) or not (name or unit or is_alone):
@@ -312,7 +329,9 @@ def _read_speeds(series: Series, units: Sequence[str] | None, *, is_alone: bool)
                 "name the column samples/s or tokens/s for the sum of all workers, samples/s per GPU "
                 "for one of them, or it/s for the rate of a progress bar"
             )
-            raise make_run_error(f"the column {title!r} of {series.sheet.path}", "names no unit", help)
+            raise make_run_error(
+                f"the column {title!r} of {series.sheet.path}", "names no unit", help
+            )
     return rows
 
 

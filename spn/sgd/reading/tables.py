@@ -24,9 +24,9 @@ from spn.sgd.job.profile import Profile, Timers
 from spn.sgd.job.slow_steps import find_level_change, is_smoothed
 from spn.sgd.job.steps import NS, MeasuredStep
 from spn.sgd.reading.groups import Groups
-from spn.traces.tables.checks import GROUP_RATIO
 from spn.traces.records import MIXED_SIZES, Origin, Trace
 from spn.traces.table_steps import Run, TableSteps, format_sum
+from spn.traces.tables.checks import GROUP_RATIO
 
 # Standard errors by which an offset must raise the correlation of two ranks. The value is a
 # judgement, and high because a false offset would make shared slow steps seem independent.

@@ -239,7 +239,9 @@ class Fit(Tabular):
             yield f"The Kolmogorov-Smirnov distance from the data is {number(self.ks, 2)}."
         yield from (f"warning: {warning}" for warning in self.warnings)
         if self.hourly_rates:
-            yield "\n".join(("", "These lines of a model give the observed rates:", "", self.schedule()))
+            yield "\n".join(
+                ("", "These lines of a model give the observed rates:", "", self.schedule())
+            )
 
     def document_blocks(self) -> Iterator[ResultBlock]:
         """Yield the blocks with all families."""

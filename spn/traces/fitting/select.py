@@ -23,8 +23,8 @@ from spn.core.errors import DataError, SpnError, make_error, suggest_closest
 from spn.core.expr.nodes import exact
 from spn.core.files import StrPath
 from spn.core.formatting import count
-from spn.core.keywords import check_keywords
 from spn.core.immutable import immutable
+from spn.core.keywords import check_keywords
 from spn.traces.fitting.censored import (
     CENSORED,
     censored_distance,
@@ -230,7 +230,11 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
     >>> round(result.distribution.mean(), 3)
     0.3
     """
-    check_keywords(reading, {*inspect.signature(fit).parameters, *TABLE_OPTIONS, "pattern"} - {"reading"}, "fit")
+    check_keywords(
+        reading,
+        {*inspect.signature(fit).parameters, *TABLE_OPTIONS, "pattern"} - {"reading"},
+        "fit",
+    )
     if isinstance(censored, str):
         reading["censored"], censored = censored, None
     if censored is not None and isinstance(durations, Trace | str | os.PathLike):
@@ -249,7 +253,9 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
         source=source or selected.source,
     )
     _check_options(options, family)
-    result = _fit_selected(selected, selected.censored if censored is None else censored, zeros, options)
+    result = _fit_selected(
+        selected, selected.censored if censored is None else censored, zeros, options
+    )
     return replace(result, hourly_rates=selected.hourly_rates)
 
 

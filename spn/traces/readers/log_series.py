@@ -14,7 +14,6 @@ from spn.core.errors import DataError, make_error
 from spn.traces.labels import UNITS
 from spn.traces.readers.log_facts import Facts
 from spn.traces.readers.log_formats import DURATIONS, STEP_NUMBER, Timer, parse_number
-from spn.traces.tables.columns import MAX_TIME_NS
 from spn.traces.readers.timestamps import (
     CLOCK_WINS,
     CONTRADICTED,
@@ -31,6 +30,7 @@ from spn.traces.statistics import (
     differentiate_total,
     is_running_total,
 )
+from spn.traces.tables.columns import MAX_TIME_NS
 
 PATTERN_HELP = 'give a --pattern such as "step {step} took {time}{unit}"'
 MAX_LISTED = 8

@@ -29,11 +29,11 @@ from spn.traces.readers.log_formats import (
 from spn.traces.readers.log_parts import PartLine, find_breakdown, read_parts
 from spn.traces.readers.log_series import PATTERN_HELP, Line, Series, choose_series
 from spn.traces.readers.log_sizes import describe_run
-from spn.traces.tables.columns import parse_unit
-from spn.traces.tables.sheet import EXAMINED_ROWS
-from spn.traces.tables.roles import find_work_rates
 from spn.traces.records import MIXED_SIZES, NO_TIME, Kind, Layer, Origin, Trace
 from spn.traces.table import Marks, Table, finish
+from spn.traces.tables.columns import parse_unit
+from spn.traces.tables.roles import find_work_rates
+from spn.traces.tables.sheet import EXAMINED_ROWS
 
 _MAX_LINE_LENGTH: Final = 2000  # the rest of a line is ignored
 _KEYWORD: Final = re.compile(r"step|iter|time|batch|update|loss|/s|/it|persec|eta: ")

@@ -11,8 +11,8 @@ from typing import NamedTuple
 import numpy as np
 
 from spn.core.arrays import Flags, Floats
-from spn.traces.tables.sheet import Report
 from spn.traces.statistics import CLOCK_TOLERANCE
+from spn.traces.tables.sheet import Report
 
 MIN_SPAN = 10  # seconds, over which timestamps in whole seconds are accurate to 10 %
 CLOCK_WINS = "step time taken from the clock"

@@ -129,7 +129,11 @@ def _read_clock(sample: Sample) -> Floats:
         if column.scale and sample.is_clock(column):
             return sample.read_numbers(column) * column.scale / 1e9
         is_clock = sample.contents[column] is not Content.CLOCK or sample.is_rising(column)
-        if is_clock and re.search("(?i)time|date|clock", column.text) and read_timestamp(texts[0]) >= 0:
+        if (
+            is_clock
+            and re.search("(?i)time|date|clock", column.text)
+            and read_timestamp(texts[0]) >= 0
+        ):
             return np.array([read_timestamp(text) for text in texts])
     return np.full(len(sample.sheet.sample), math.nan)
 

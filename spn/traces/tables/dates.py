@@ -69,7 +69,9 @@ def _list_orders(columns: Sequence[Series]) -> tuple[list[str], tuple[Series, in
         "dmy": max(map(int, second)) <= 12,
         "mdy": max(map(int, first)) <= 12 and marks != {"."},  # Points follow the day.
         # A year of two digits changes less often than the day.
-        "ymd": max(map(len, third)) <= 2 and max(map(int, second)) <= 12 and len(first) < len(third),
+        "ymd": max(map(len, third)) <= 2
+        and max(map(int, second)) <= 12
+        and len(first) < len(third),
     }
     return [order for order in possible if possible[order]] or ["dmy"], next(iter(dates.values()))
 

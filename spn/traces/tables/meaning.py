@@ -107,7 +107,8 @@ def _guess(sample: Sample) -> Meaning:
     if not spans:
         # Beside step numbers, any other column may be the loss.
         spans = [c for c in values if c not in stamps and not _is_label(sample, c)]
-        if len(spans) + len(stamps) != 1 or (spans and sample.counters):
+        is_doubtful = sample.counters or "unit" not in sample.sheet.options
+        if len(spans) + len(stamps) != 1 or (spans and is_doubtful):
             if len(header) == 1:
                 return Meaning(Reading.CELLS, tuple(header))
             raise _ask_for_column(sample, spans if spans or stamps else header, stamps)
@@ -183,14 +184,16 @@ def _interpret(sample: Sample, column: Column, *, is_named: bool) -> Meaning:
 def _take_differences(sample: Sample, column: Column) -> Meaning:
     operation = sample.find_named("op", "operation", "phase")
     if sample.counters and operation and len(set(sample.texts[operation])) > 1:
-        message = f"column {column.text!r} of {sample.sheet.path} keeps rising, like a running total"
+        message = (
+            f"column {column.text!r} of {sample.sheet.path} keeps rising, like a running total"
+        )
         raise make_meaning_error(message, help="give each operation's own duration")
     has_steps = any(map(sample.is_rising, sample.counters))
-    numbers = sample.read_numbers(column)
-    restarts = sample.is_rising(column) and bool((np.diff(numbers) < 0).any())
-    if has_steps or (restarts and not (sample.has_timestamps(column) or names_instant(column))):
-        if sample.counters or sample.contents[column] is Content.NUMBER:
-            return Meaning(Reading.TOTAL, (column,))
+    is_instant = sample.has_timestamps(column) or names_instant(column)
+    # A total that starts again must not be sorted.
+    restarts = sample.is_rising(column) and (np.diff(sample.read_numbers(column)) < 0).any()
+    if has_steps or (restarts and not is_instant and sample.contents[column] is Content.NUMBER):
+        return Meaning(Reading.TOTAL, (column,))
     days = sample.find_days() if sample.contents[column] is Content.CLOCK else None
     return Meaning(Reading.ARRIVALS, (column, days) if days else (column,))
 

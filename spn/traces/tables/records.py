@@ -82,10 +82,10 @@ def _describe(sample: Sample, meaning: Meaning, roles: Roles, times: Times) -> d
         "is_named": "column" in sample.sheet.options,
         "rates": find_work_rates({column.text: texts for column, texts in sample.texts.items()}),
     }
-    if meaning.reading is Reading.ARRIVALS and (column := sample.find_named("event", "action")):
-        if len(kinds := list(dict.fromkeys(sample.texts[column]))) > 1:
-            example = f"{column.text} is {list_first(kinds, 3)}; select one with --where"
-            report("events of several kinds, all read as arrivals", example)
+    event = sample.find_named("event", "action") if meaning.reading is Reading.ARRIVALS else None
+    if event and len(kinds := list(dict.fromkeys(sample.texts[event]))) > 1:
+        example = f"{event.text} is {list_first(kinds, 3)}; select one with --where"
+        report("events of several kinds, all read as arrivals", example)
     if times.arrivals is not None and (rates := find_hourly_rates(times.arrivals)):
         about["hourly_rates"] = rates
         report(CHANGING_RATE, describe_change(rates))
@@ -95,7 +95,9 @@ def _describe(sample: Sample, meaning: Meaning, roles: Roles, times: Times) -> d
 def _repeat_rows(times: Times, meaning: Meaning, series: Series) -> Times:
     """Repeat each duration as often as a column says."""
     if meaning.reading in (Reading.ARRIVALS, Reading.TOTAL):
-        message = f"{meaning} of {series.sheet.path} gives the times between rows, which have no counts"
+        message = (
+            f"{meaning} of {series.sheet.path} gives the times between rows, which have no counts"
+        )
         raise make_meaning_error(message, help="give one row for each arrival")
     if meaning.columns[0].base.lower() == "le":
         message = f"{series.sheet.path} is a cumulative histogram, with the upper limits in le"
@@ -147,7 +149,7 @@ def _read_ranks(roles: Roles, loaded: Loaded, count: int) -> tuple[Ints, dict[in
     if hosts and roles.rank and (numbered := parse_integers(texts) >= 0).any():
         series = loaded[roles.rank]
         message = f"the ranks in {series.sheet.path} mix names ({min(hosts)!r}) and numbers"
-        notes = [f"line {series.lines[numbered.argmax()]} has a number"]
+        notes = [f"line {series.lines[int(numbered.argmax())]} has a number"]
         raise make_error(DataError, "E0806", message, notes=notes, help="use one of the two")
     return np.array([ranks[key] for key in keys], dtype=np.int64), positions
 
@@ -165,7 +167,9 @@ def _name_operations(
     first = meaning.columns[0]
     default = first.base
     if meaning.reading is Reading.CELLS and len(meaning.columns) > 1:
-        return [c.base for c in meaning.columns], np.tile(np.arange(len(meaning.columns)), len(rows))
+        return [c.base for c in meaning.columns], np.tile(
+            np.arange(len(meaning.columns)), len(rows)
+        )
     if meaning.reading is Reading.ARRIVALS:
         return [f"time between {first.base}"], np.zeros(len(rows), dtype=np.int64)
     if meaning.reading is Reading.DIFFERENCE:

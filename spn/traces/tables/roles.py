@@ -132,7 +132,11 @@ class Sample:
         scale = scales.pop() if len(scales) == 1 else None
         # A duration of 1.5 s has as many nanoseconds as a recent Unix time has seconds.
         stated = column.scale or CELL_UNITS.get(self.sheet.options.get("unit", "").lower())
-        return scale if stated in (None, scale) or (names_instant(column) and not column.scale) else None
+        return (
+            scale
+            if stated in (None, scale) or (names_instant(column) and not column.scale)
+            else None
+        )
 
     def has_timestamps(self, column: Column) -> bool:
         """Return whether a column holds dates, times of day or Unix times."""

@@ -58,7 +58,11 @@ def select_rows(sheet: Sheet) -> Sheet:
 
 def _match(rows: Iterable[Row], column: Column, value: str, is_wanted: bool) -> Iterator[Row]:
     def normalise(text: str) -> str:
-        return repr(float(text)) if text[:1].isdigit() and len(text) < 16 and is_number(text) else text.casefold()
+        return (
+            repr(float(text))
+            if text[:1].isdigit() and len(text) < 16 and is_number(text)
+            else text.casefold()
+        )
 
     values = {normalise(part.strip()) for part in (value, *value.split("|"))}
     return (row for row in rows if (normalise(row[1][column.index]) in values) == is_wanted)

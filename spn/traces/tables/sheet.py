@@ -22,9 +22,10 @@ EXAMINED_ROWS = 20_000  # from which the meaning of the columns is inferred
 TABLE_OPTIONS = ("column", "unit", "where", "counts", "dates", "decimal", "sheet")
 _CHOICES = {"dates": ("dmy", "mdy", "ymd"), "decimal": (".", ",")}
 _CLEAR_RUN = 3  # rows of data that show that the row above them is a header
-_SUMMARY = re.compile(
-    r"(?i)((grand |sub)?totals?|sum|overall|mean|average|avg|median|min(imum)?|max(imum)?|"
-    r"st\.?d\.? ?(d?ev)?|count|\d\d%|p\d\d)( time| duration)?:?"
+_TOTAL = re.compile(r"(?i)((grand |sub)?totals?|sum|overall)( time| duration)?:?")
+_STATISTIC = re.compile(
+    r"(?i)(mean|average|avg|median|min(imum)?|max(imum)?|st\.?d\.? ?(d?ev)?|count|\d\d%|"
+    r"p(25|50|75|90|95|99))( time| duration)?:?"
 )
 _UNIT_CELL = re.compile(r"[\[(]?(?:in )?(.*?)[\])]?")
 _OTHER_UNIT = re.compile(r"(?i)-?|[#%]|count|[a-z]+/[a-z]+|[kmgt]?i?b|bytes|h*:?m+(:s+)?")
@@ -113,7 +114,9 @@ def _parse_unit_cell(text: str) -> str:
 
 def _is_unit_row(cells: Sequence[str]) -> bool:
     """Check whether a row has only units, such as ``[ms]``, apart from a label ``Unit``."""
-    units = [_parse_unit_cell(text).lower() for text in cells if not text.lower().startswith("unit")]
+    units = [
+        _parse_unit_cell(text).lower() for text in cells if not text.lower().startswith("unit")
+    ]
     return any(len(unit) > 1 or unit in CELL_UNITS for unit in units) and all(
         unit in CELL_UNITS or _OTHER_UNIT.fullmatch(unit) for unit in units
     )
@@ -148,10 +151,7 @@ def separate_header(
                 titles[i] = f"{titles[i]} ({unit})"
     above = [cells for _, cells in top[: len(top) - len(body)]]
     cleaner = _RowCleaner(path, header, above, [cells for _, cells in body], report)
-    # A table in a spreadsheet may begin in any column.
-    margin = min(next(i for i, t in enumerate(cells) if t) for _, cells in top[position:])
-    data = cleaner.clean(chain(body, rows), margin)
-    return titles[margin:], data
+    return titles[cleaner.margin :], cleaner.clean(chain(body, rows))
 
 
 class _RowCleaner:
@@ -166,44 +166,64 @@ class _RowCleaner:
         self.report = report
         self.width = len(self.titles)
         self.least = min([self.width, *map(len, body[: len(body) // 2 + 1])])
-        names = {title.lower() for title in self.titles}
-        self.has_labels = self.width > 1 and self.titles[0].lower() not in OPERATION_COLUMNS
+        # A table in a spreadsheet may begin in any column.
+        self.margin = min(next(i for i, t in enumerate(c) if t) for c in (self.titles, *body))
+        title = self.titles[self.margin]
+        labels = [cells[self.margin] for cells in body]
+        self.has_labels = self.width - self.margin > 1 and title.lower() not in OPERATION_COLUMNS
+        self.has_names = 2 * sum(map(is_value, labels)) <= len(labels)
         # Among numbered steps, a label in any language marks a summary.
         self.is_numbered = (
-            (is_index(self.titles[0]) or "".join(cells[0] for cells in body[:3]) in ("012", "123"))
-            and names.isdisjoint(OPERATION_COLUMNS)
-            and 2 * sum(cells[0].isdigit() for cells in body) > len(body)
+            (is_index(title) or "".join(labels[:3]) in ("012", "123"))
+            and {name.lower() for name in self.titles}.isdisjoint(OPERATION_COLUMNS)
+            and not self.has_names
         )
+        # Pump P50 is no median.
+        self.has_statistics = not {"p1", "p01", "p10"} & {label.lower() for label in labels}
 
-    def clean(self, rows: Iterable[Row], margin: int) -> Iterator[Row]:
+    def clean(self, rows: Iterable[Row]) -> Iterator[Row]:
         width = self.width
+        held: list[
+            Row
+        ] = []  # A customer may be called Max, so only the last such rows are left out.
         for line, cells in rows:
-            is_usual = len(cells) == width and cells[0][:1].isdigit() and cells[0] != self.titles[0]
-            if is_usual or self._keeps(line, cells, margin):
-                yield line, cells if is_usual else (cells + [""] * width)[margin:width]
+            is_usual = len(cells) == width and cells[0][:1].isdigit() and not self.has_names
+            if is_usual:
+                yield line, cells
+            elif self._keeps(line, cells):
+                row = line, (cells + [""] * width)[self.margin : width]
+                if self.has_labels and self.has_statistics and _STATISTIC.fullmatch(row[1][0]):
+                    held.append(row)
+                    continue
+                if self.has_names:
+                    yield from held
+                    held.clear()
+                yield row
+        for row in held:
+            self._leave_out("summary row", *row)
 
-    def _keeps(self, line: int, cells: list[str], margin: int) -> bool:
+    def _keeps(self, line: int, cells: list[str]) -> bool:
         if cells in self.above:
             return False
-        label = cells[margin] if margin < len(cells) else ""
-        others = [text for text in cells[margin + 1 :] if text]
-        if label == self.titles[margin] and others and not any(map(is_value, others)):
+        label, *others = cells[self.margin :] or [""]
+        if label == self.titles[self.margin] and any(others) and not any(map(is_value, others)):
             problem = f"the header differs from that in line {self.header_line}"
             raise self._make_error(line, problem, "put each table in its own file")
         is_word = label not in MISSING and not label[0].isdigit()
-        if self.width - margin > 1 and is_word and " " in label and not others:
-            problem = "line of text, left out"
-        elif any(cells[self.width :]):
-            problem = f"{len(cells)} cells, but the header in line {self.header_line} has {self.width}"
+        if self.width - self.margin > 1 and is_word and " " in label and not any(others):
+            return self._leave_out("line of text", line, cells)
+        if any(cells[self.width :]):
+            problem = (
+                f"{len(cells)} cells, but the header in line {self.header_line} has {self.width}"
+            )
             help = "name every column, and put a cell that contains the separator in double quotes"
             raise self._make_error(line, problem, help)
-        elif self.has_labels and is_word and (self.is_numbered or _SUMMARY.fullmatch(label)):
-            problem = "summary row, left out"
-        elif len(cells) < self.least:
-            problem = "incomplete row, left out"
-        else:
-            return True
-        self.report(problem, f"line {line}: {', '.join(filter(None, cells))[:60]}")
+        if self.has_labels and is_word and (self.is_numbered or _TOTAL.fullmatch(label)):
+            return self._leave_out("summary row", line, cells)
+        return len(cells) >= self.least or self._leave_out("incomplete row", line, cells)
+
+    def _leave_out(self, what: str, line: int, cells: list[str]) -> bool:
+        self.report(f"{what}, left out", f"line {line}: {', '.join(filter(None, cells))[:60]}")
         return False
 
     def _make_error(self, line: int, problem: str, help: str) -> SpnError:

@@ -106,9 +106,7 @@ class _Splitter:
         if 2 * values[best] < len(whole):
             self.separator = _BLANKS
             rows = self.preview()
-            position = find_header(rows) or 0
-            is_regular = len({len(cells) for cells in rows[position:][:-1]}) == 1
-            if not (is_regular and 2 * sum(map(is_value, chain(*rows))) >= len(whole)):
+            if not (rows and _are_aligned(rows)):
                 self.separator = best
 
     def _find_commented_header(self, width: int) -> None:
@@ -135,7 +133,9 @@ class _Splitter:
                     line = re.sub(r"^\s*#\s+(?!of )", "", line)
                 elif self.comment.match(line.lstrip()):
                     if not is_preview and commas == line.count(separator) > 0 and line[1] != " ":
-                        self.report("row that starts with #, left out as a comment", f"line {number}")
+                        self.report(
+                            "row that starts with #, left out as a comment", f"line {number}"
+                        )
                     continue
                 elif _RULE.fullmatch(line) or line.startswith("sep="):
                     continue
@@ -168,6 +168,16 @@ class _Splitter:
             message = f"{self.path}, line {number}: a double quote is not closed"
             help = 'close it, or write a quote within a quoted cell as ""'
             raise make_error(DataError, "E0807", message, help=help) from None
+
+
+def _are_aligned(rows: Sequence[Sequence[str]]) -> bool:
+    """Tell columns between blanks from the words of a log."""
+    position = find_header(rows)
+    if position is None:
+        return all(map(is_value, chain(*rows)))
+    titles, *body = rows[position:]
+    has_values = 2 * sum(map(is_value, chain(*body))) >= len(rows)
+    return has_values and all(len(cells) == len(titles) for cells in body[:-1])
 
 
 def _count(rows: Sequence[Sequence[str]]) -> int:

@@ -57,7 +57,9 @@ def read_times(sample: Sample, meaning: Meaning, roles: Roles, loaded: Loaded) -
     durations = np.column_stack(list(map(parse_durations, series, scales)))
     if roles.start is None or len(series) > 1:
         return Times(rows, durations)
-    return Times(rows, durations, parse_durations(loaded[roles.start], roles.start.scale or scales[0]))
+    return Times(
+        rows, durations, parse_durations(loaded[roles.start], roles.start.scale or scales[0])
+    )
 
 
 def _check_units(sample: Sample, column: Column, start: Column | None, scale: int | None) -> None:
@@ -137,7 +139,9 @@ def _read_arrivals(sample: Sample, series: Sequence[Series]) -> Times:
         offset = read_offset(first)
     elif len(series) == 2:
         pairs = zip(series[1].texts, first.texts, strict=True)
-        joined = replace(first, texts=[f"{day} {time}" if day and time else "" for day, time in pairs])
+        joined = replace(
+            first, texts=[f"{day} {time}" if day and time else "" for day, time in pairs]
+        )
         (times,) = derive_from_dates([joined], _list_gaps)
     else:
         times = _read_clock(sample, first)
@@ -148,7 +152,9 @@ def _read_arrivals(sample: Sample, series: Sequence[Series]) -> Times:
         _require_one_day(first, times, rows)
     rows = rows[np.argsort(times[rows], kind="stable")]
     has_hours = content is not Content.NUMBER or sample.find_unix_scale(first.column)
-    return Times(rows[1:], np.diff(times[rows])[:, None], None, times[rows] + offset if has_hours else None)
+    return Times(
+        rows[1:], np.diff(times[rows])[:, None], None, times[rows] + offset if has_hours else None
+    )
 
 
 def _require_one_day(series: Series, times: Ints, rows: Ints) -> None:

@@ -70,10 +70,12 @@ READABLE: dict[str, tuple[str, dict[str, str], Any, str]] = {
         {}, np.repeat(S[1:], 2), "running total",
     ),
     "coarse clock": (rows("step,elapsed_s", lambda i: f"{i},{i // 8}"), {}, [1 / 8] * 32, "total"),
-    "sorted": (rows("time_ms", lambda i: np.sort(MS)[i]), {}, np.sort(S), "sorted"),
+    "sorted": (rows("time_ms", lambda i: np.sort(MS)[i]), {"column": "time"}, np.sort(S), ""),
+    "sorted latencies": (rows("latency_ms", lambda i: np.sort(MS)[i]), {}, np.sort(S), ""),
+    "decimal commas alone": ("duration_s\n1,52\n1,48\n", {}, [1.52, 1.48], ""),
     "TensorBoard clock": (
         rows("Wall time,Step,Value", lambda i: f"{1.7e9 + 10 * END[i]},{10 * i},2.3"),
-        {"column": "Wall time", **SECONDS}, S[1:], "running total",
+        {"column": "Wall time", **SECONDS}, S[1:], "",
     ),
     "TensorBoard value": (
         rows("Wall time,Step,Value", lambda i: f"{1.7e9 + i},{10 * i},{S[i]}"),
@@ -111,9 +113,10 @@ RATES = ("samples_per_s", "tokens_s", "it/s", "img_per_sec", "throughput", "mb_s
 @pytest.mark.parametrize(
     ("text", "options", "message"),
     [
-        ("duration_s\n1,52\n1,48\n", {}, "line 2: 2 cells"),
+        ("duration_s\n1,52\n2,48\n3,7\n", {}, "line 2: 2 cells"),
+        (rows("time_ms", lambda i: np.sort(MS)[i]), {}, r"keeps rising(.|\n)*diff\(time_ms\)"),
         ("step,duration_ms\n0,998\n1,1,057\n", {}, "line 3: 3 cells"),
-        ("step;duration_ms\n0;1,057\n", {}, "comma .* is ambiguous"),
+        ("step;duration_ms\n0;1,057\n", {}, "may mean 1.0570 or 1057"),
         *((f"step,{name}\n0,3\n", {}, "is a rate") for name in RATES),
         ("Throughput (img/s)\n3\n", SECONDS, "is a rate"),
         ("step,latency_min\n0,3\n", {}, "names no unit"),
