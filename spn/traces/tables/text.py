@@ -39,7 +39,8 @@ def recognises(head: bytes) -> bool:
     titles, *body = rows[position:]
     regular = sum(len(cells) == len(titles) and any(map(is_value, cells)) for cells in body)
     is_known = any(is_known_column(title) and _is_name(title) for title in titles)
-    if position == 0 and is_known and all(map(_is_name, titles)):
+    has_numbers = any(map(is_number, " ".join(titles).split()))
+    if position == 0 and is_known and all(map(_is_name, titles)) and not has_numbers:
         return True
     return 2 * regular > len(body) and (is_known or all(map(_is_name, titles)) or regular >= 10)
 

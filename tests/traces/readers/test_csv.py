@@ -117,7 +117,7 @@ def test_gzipped_tables(tmp_path: Path) -> None:
         ("duration_ms\n1\n", {"unit": "fortnight"}, "E0806", "not a unit of time"),
         ("duration_ms\n1\nfast\n", {}, "E0807", "line 3: 'fast' in column duration_ms"),
         ("x;duration_ms\na;1,500\n", {}, "E0807", "is ambiguous"),
-        ("x,duration_ms\na\n", {}, "E0807", "line 2: ''"),
+        ("x,duration_ms\na,1e20\n", {}, "E0807", "line 2: '1e20' .* is too long"),
         ("# only\n# comments\n", {}, "E0803", "nothing but comments"),
     ],
 )

@@ -203,7 +203,7 @@ def test_measured_unit_is_not_ignored(tmp_path: Path) -> None:
 
 
 def test_measured_columns_must_agree(tmp_path: Path) -> None:
-    runs = write(tmp_path, "workers,step_time,steps_per_s\n2,0.4,5\n2,0.4,2.5\n")
+    runs = write(tmp_path, "workers,step_time,steps_per_s\n2,0.4,5\n2,0.4,3.5\n")
     with pytest.raises(spn.DataError, match=r"line 3 of .* contradicts itself"):
         spn.predict(workers=2, params=JOB, measured=runs)
 
