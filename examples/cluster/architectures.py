@@ -212,7 +212,7 @@ def measure(pipes, mechanism, seconds):
     idle = (read_idle_time() - idle_before) / (time.monotonic() - start)
     return {
         "workers": len(pipes),
-        "steps_per_s": round(sum((len(own) - 1) / (own[-1] - own[0]) for own in ends), 4),
+        "worker_steps_per_s": round(sum((len(own) - 1) / (own[-1] - own[0]) for own in ends), 4),
         "steps": sum(len(own) - 1 for own in ends),
         "host_busy": round(1 - idle, 2),
     }

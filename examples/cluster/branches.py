@@ -113,7 +113,7 @@ def main(folder):
             )
             tasks[-1].start()
             cleanup.callback(tasks[-1].kill)
-        print("first,workers,steps_per_s")
+        print("first,workers,worker_steps_per_s")
         for first in LAYERS:
             for workers in range(1, WORKERS + 1):
                 print(

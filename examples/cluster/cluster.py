@@ -186,7 +186,7 @@ def main():
             row |= {
                 "order": options.order * (options.order != "first_use"),
                 "workers": workers,
-                "steps_per_s": round(sum(rates), 3),
+                "worker_steps_per_s": round(sum(rates), 3),
                 "fastest_over_slowest": round(max(rates) / min(rates), 2),
             }
             append_row(options.output, row)

@@ -30,7 +30,7 @@ def read_runs(folder=HERE):
     with (folder / "measured.csv").open() as file:
         for row in csv.DictReader(file):
             runs[row["job"], row.get("mechanism", "async-ps")][int(row["workers"])].append(
-                float(row["steps_per_s"])
+                float(row["worker_steps_per_s"])
             )
     return runs
 

@@ -30,7 +30,7 @@ class Series:
         runs = {}
         for row in csv.DictReader(lines):
             if self.rows.items() <= row.items() and int(row["workers"]) >= self.fewest:
-                rate = row.get("steps_per_s") or row["worker_steps_per_s"]
+                rate = row["worker_steps_per_s"]
                 runs.setdefault(int(row["workers"]), []).append(float(rate))
         return {workers: np.mean(runs[workers]) for workers in sorted(runs)}
 

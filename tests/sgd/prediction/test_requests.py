@@ -163,7 +163,9 @@ def test_width_of_the_interval(mechanism, contention):
 
 
 def test_runs_of_a_mechanism_are_runs_of_its_copy(tmp_path):
-    (runs := tmp_path / "runs.csv").write_text(f"mechanism,workers,steps_per_s\nddp,8,{8 / FULL}")
+    (runs := tmp_path / "runs.csv").write_text(
+        f"mechanism,workers,worker_steps_per_s\nddp,8,{8 / FULL}"
+    )
     mine = spn.parse('import "sgd/all_reduce.spn"')
     ((run, predicted),) = predict(mechanism=mine, params=CONSTANT, measured=runs).runs
     assert predicted == pytest.approx(run.value)
