@@ -7,7 +7,7 @@ from pathlib import Path
 import numpy as np
 
 import spn
-from tests.validation.memory import SHAPES, describe
+from tests.validation.memory import MEGATRON, SHAPES, describe
 from tests.validation.plans import QUICK, VOCABULARY
 from tests.validation.published import read_table
 
@@ -28,7 +28,9 @@ def score(seconds, shape, mechanism, workers, params, cluster="a100-efa", **opti
 
 def score_foundry():
     for run in read_table("llmfoundry_fsdp_scaling.csv"):
-        shape = describe("gpt2", run.layers, run.hidden, run.heads, vocab_size=50368)
+        shape = describe(
+            "gpt2", run.layers, run.hidden, run.heads, vocab_size=50368, dropout=0, **MEGATRON
+        )
         params = {"batch": run.micro_batch, "global_batch": run.global_batch, "sequence": 2048}
         params["recompute"] = run.recompute == "True"
         seconds = run.global_batch * 2048 / run.tokens_per_s
@@ -62,7 +64,9 @@ def select_evenly(runs):
 
 def score_vtrain(file):
     for run in select_evenly(read_table(file)):
-        shape = describe("gpt2", run.layers, run.hidden, run.heads, vocab_size=VOCABULARY)
+        shape = describe(
+            "gpt2", run.layers, run.hidden, run.heads, vocab_size=VOCABULARY, dropout=0, **MEGATRON
+        )
         *setup, params = describe_layout(run, run.seq)
         params["recompute"] = True
         yield score(run.step_ms / 1e3, shape, *setup, params, bandwidth="800 Gbit/s")
@@ -70,7 +74,9 @@ def score_vtrain(file):
 
 def score_nanotron():
     """The source has no shapes. This one has the 1.34B parameters assumed for its smallest model."""
-    shape = describe("llama", 16, 2048, 32, vocab_size=131072, tie_word_embeddings=True)
+    shape = describe(
+        "llama", 16, 2048, 32, intermediate_size=8192, vocab_size=131072, tie_word_embeddings=True
+    )
     for run in select_evenly(r for r in read_table("nanotron_3d_h100.csv") if r.model == "1B"):
         seconds = run.global_batch * 4096 / run.tokens_per_s
         yield score(seconds, shape, *describe_layout(run, 4096), cluster="h100-efa")

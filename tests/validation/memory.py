@@ -21,6 +21,8 @@ def describe(kind, layers, hidden, heads, **others):
     return {"model_type": kind, **sizes, **others}
 
 
+# Megatron's GPT has the keys of GPT-2, but not these defaults of its class in transformers.
+MEGATRON = {"activation_function": "gelu", "n_positions": 0}
 GROUPED = {"num_key_value_heads": 8, "vocab_size": 32000}
 # The models are those of arXiv 2010.11929, 2301.03988, 2310.06825, 2401.04088, 2307.09288 and 2205.01068.
 SHAPES = {
@@ -40,7 +42,9 @@ SHAPES = {
         **GROUPED,
     ),
     "Llama-2-70b-hf": describe("llama", 80, 8192, 64, intermediate_size=28672, **GROUPED),
-    "opt-350m": describe("opt", 24, 1024, 16, vocab_size=50272, n_positions=2048, dropout=0.1),
+    "opt-350m": describe(
+        "opt", 24, 1024, 16, ffn_dim=4096, vocab_size=50272, n_positions=2048, dropout=0.1
+    ),
 }
 
 
@@ -163,7 +167,13 @@ def compare_zero_bubble():
     for run in read_table("zerobubble_pipeline_schedules.csv"):
         if run.schedule == "1F1B":
             shape = describe(
-                "gpt2", run.layers, run.hidden, run.heads, vocab_size=VOCABULARY, dropout=0.1
+                "gpt2",
+                run.layers,
+                run.hidden,
+                run.heads,
+                vocab_size=VOCABULARY,
+                dropout=0.1,
+                **MEGATRON,
             )
             params = {
                 "dtype": "fp16",

@@ -6,13 +6,15 @@ import re
 import shutil
 import subprocess
 import sys
+from dataclasses import asdict
 from pathlib import Path
 
 import pytest
 
 import spn
 from spn import recorder
-from spn.sgd.job.transformer import CHECKED_TYPES
+from spn.sgd.job.transformer import read_transformer
+from spn.sgd.job.transformer_keys import CHECKED_TYPES
 
 PYTHON = os.environ.get("SPN_TORCH_PYTHON", sys.executable)
 SCRIPT = Path(__file__).with_name("training_job.py")
@@ -274,6 +276,10 @@ def test_parameters_of_each_checked_architecture():
     for kind, parameters in ask_transformers("parameters", *CHECKED_TYPES).items():
         table = spn.predict(kind, workers=1, mechanism="ddp", params={"dtype": "fp32"})
         assert table["memory"] == pytest.approx([20 * parameters], rel=0.01), kind
+        # All keys of this configuration have their defaults, so a file may omit them.
+        Path("bare.json").write_text(json.dumps({"model_type": kind}))
+        full, bare = (asdict(read_transformer(Path(name))) for name in (kind, "bare.json"))
+        assert full | {"path": "bare.json"} == bare
 
 
 @pytest.mark.parametrize(

@@ -5,34 +5,25 @@ taken to be a stack of equal layers, each with attention and a feed-forward part
 h and inner width 4 h, attention has 4 h^2 weights and the feed-forward part 8 h^2. A *gated*
 feed-forward part, such as Llama's SwiGLU, has three matrices instead of two. A mixture of experts
 has many such parts, of which each token passes through a few.
-
-Model families name the same quantity differently, as ``hidden_size`` in Llama and ``n_embd`` in
-GPT-2, and omit keys that have their default. Hence the lists of names and of model types below.
 """
 
 from __future__ import annotations
 
 import json
 import re
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 from spn.core.files import decode_text, read_input
 from spn.core.immutable import immutable
 from spn.sgd.errors import make_job_error
+from spn.sgd.job.transformer_keys import CHECKED_TYPES, complete_config
 from spn.traces.records import JsonObject
 
 MAX_CONFIG_BYTES = 2**22  # A larger file is a trace.
 LOSS_BYTES = 12  # per logit: its log-probability and two gradients, with 32 bits each
 ROUTED_COPIES = 3  # of a token for each of its experts, as measured for Qwen3-MoE in transformers
-# tests/verify compares the parameters of these with those that transformers builds.
-CHECKED_TYPES = (
-    "bert", "bloom", "cohere", "cohere2", "distilbert", "exaone4", "falcon", "gemma", "gemma2",
-    "gemma3_text", "glm", "glm4", "glm4_moe", "gpt2", "gpt_bigcode", "gpt_neox", "gpt_oss", "gptj",
-    "granite", "granitemoe", "llama", "mistral", "mixtral", "olmo", "olmo2", "olmo3", "olmoe", "opt",
-    "phi", "phi3", "phimoe", "qwen2", "qwen2_moe", "qwen3", "qwen3_moe", "roberta", "smollm3",
-    "stablelm", "starcoder2", "vit", "xlm-roberta",
-)  # fmt: skip
 _UNGATED_TYPES = (
     "bert", "bloom", "distilbert", "falcon", "gpt2", "gpt_bigcode", "gpt_neox", "gptj", "opt", "phi",
     "roberta", "starcoder2", "vit", "xlm-roberta",
@@ -161,7 +152,7 @@ def read_transformer(path: Path) -> Transformer | None:
     if not isinstance(config, dict) or config.keys().isdisjoint({"model_type", "hidden_size"}):
         return None
     try:
-        return _convert_config(config, str(path))
+        return _convert_config(complete_config(config), str(path))
     except ValueError as error:
         message = f"{path} does not describe a plain encoder or decoder: {error}"
         help = (
@@ -172,73 +163,34 @@ def read_transformer(path: Path) -> Transformer | None:
         raise make_job_error(message, help=help) from None
 
 
-def _convert_config(config: JsonObject, path: str) -> Transformer:
-    def get(*names: str, default: int | None = None) -> int:
-        """Return the first of these synonymous keys that is set."""
-        value = next((config[name] for name in names if config.get(name)), default)
-        if not isinstance(value, int) or value < 0:
-            raise ValueError(f"it has no number {names[0]}")
-        return value
+def _get(config: JsonObject, name: str, default: int | None = None) -> int:
+    value = config.get(name) or default
+    if not isinstance(value, int) or value < 0:
+        raise ValueError(f"it has no number {name}")
+    return value
 
+
+def _convert_config(config: JsonObject, path: str) -> Transformer:
+    get = partial(_get, config)
     for key in _OTHER_ARCHITECTURES:
         if config.get(key):
             raise ValueError(f"it has {key}")
     kind = str(config.get("model_type", ""))
-    hidden = get("hidden_size", "n_embd", "n_embed", "d_model", "dim")
-    heads = get("num_attention_heads", "n_head", "n_heads")
-    head_width = get("head_dim", default=hidden // heads)
-    key_heads = get("num_kv_heads", "num_key_value_heads", default=heads)
+    hidden = get("hidden_size")
+    heads = get("num_attention_heads")
+    head_width = get("head_dim", hidden // heads)
+    key_heads = get("num_kv_heads", heads)
     if config.get("multi_query") and not config.get("new_decoder_architecture"):
         key_heads = 1
-    layers = get("num_hidden_layers", "n_layer", "n_layers", "num_layers")
-    inner = get(
-        "intermediate_size",
-        "n_inner",
-        "ffn_dim",
-        "ffn_hidden_size",
-        "hidden_dim",
-        default=4 * hidden,
-    )
-    # These are the inner widths of all layers together, and the part that one token passes through.
-    width = active_width = layers * inner
-    experts_per_token = get("num_experts_per_tok", default=0)
-    if experts := get("num_local_experts", "num_experts", "n_routed_experts", default=0):
-        expert_width = get("moe_intermediate_size", default=inner)
-        shared = expert_width * get("n_shared_experts", default=0)
-        shared += get("shared_expert_intermediate_size", default=0)
-        dense_layers = get("first_k_dense_replace", default=0)
-        common = dense_layers * inner + (layers - dense_layers) * shared
-        width = common + (layers - dense_layers) * expert_width * experts
-        active_width = common + (layers - dense_layers) * expert_width * experts_per_token
-    # A file may leave the number of experts to its type's default, or mix in further dense layers.
-    mentions_experts = re.search("expert|moe|mixtral|gpt_oss", " ".join([kind, *config]))
-    is_irregular = config.get("mlp_only_layers") or get("decoder_sparse_step", default=1) > 1
-    has_unread_layers = (
-        is_irregular
-        or config.get("add_cross_attention")
-        or (mentions_experts and not (experts and experts_per_token))
-    )
+    layers = get("num_hidden_layers")
+    width, active_width = _add_inner_widths(config, layers, get("intermediate_size", 4 * hidden))
     is_gated = config.get("hidden_act") in ("silu", "swiglu") or "rms_norm_eps" in config
     is_gated |= kind in CHECKED_TYPES and kind not in _UNGATED_TYPES  # A file may omit both keys.
     saved_tensors = 4 if is_gated else 2
-    if "gelu_new" in (config.get("activation_function"), config.get("hidden_act")):
+    if config.get("hidden_act") == "gelu_new":
         saved_tensors += 3  # transformers composes this activation of several operators.
-    patches = logits = 0
-    if "patch_size" in config:
-        patches = (get("image_size") // get("patch_size")) ** 2 + 1  # with the class token
-        embeddings = hidden * (patches + get("num_channels", default=3) * get("patch_size") ** 2)
-    else:
-        classes = config.get("architectures")
-        if not classes or _LANGUAGE_HEADS.search(str(classes)):
-            logits = get("vocab_size")
-        is_tied = config.get(
-            "tie_word_embeddings", not is_gated or kind.startswith(("gemma", "cohere", "smollm3"))
-        )
-        embeddings = get("word_embed_proj_dim", default=hidden) * get("vocab_size")
-        if not is_tied:
-            embeddings += hidden * logits
-        if kind in _LEARNED_POSITIONS:
-            embeddings += hidden * get("max_position_embeddings", "n_positions", default=0)
+    routed = ROUTED_COPIES * get("num_experts_per_tok", 0) * hidden
+    embeddings, logits, patches = _count_embeddings(config, hidden, is_gated)
     # Queries and the output have a matrix for all heads, and keys and values one for the key heads.
     attention = 2 * layers * head_width * (heads + key_heads)
     matrices = 3 if is_gated else 2
@@ -253,13 +205,56 @@ def _convert_config(config: JsonObject, path: str) -> Transformer:
         keys=key_heads * head_width,
         parameters=hidden * (attention + matrices * width) + embeddings,
         active=hidden * (attention + matrices * active_width + logits),
-        saved=saved_tensors * active_width / layers + ROUTED_COPIES * experts_per_token * hidden,
+        saved=saved_tensors * active_width / layers + routed,
         logits=logits,
         embeddings=embeddings,
         patches=patches,
         is_gated=is_gated,
-        has_dropout=any(map(config.get, ("resid_pdrop", "hidden_dropout_prob", "dropout"))),
-        has_experts=experts > 1,
+        has_dropout=bool(config.get("dropout")),
+        has_experts=get("num_local_experts", 0) > 1,
         is_quantised=bool(config.get("quantization_config")),
-        is_understood=kind in CHECKED_TYPES and not has_unread_layers,
+        is_understood=kind in CHECKED_TYPES and not _has_unread_layers(config),
     )
+
+
+def _add_inner_widths(config: JsonObject, layers: int, inner: int) -> tuple[int, int]:
+    """Return the inner widths of all layers together, and the part that one token passes through."""
+    get = partial(_get, config)
+    if not (experts := get("num_local_experts", 0)):
+        return layers * inner, layers * inner
+    expert_width = get("moe_intermediate_size", inner)
+    shared = expert_width * get("n_shared_experts", 0) + get("shared_expert_intermediate_size", 0)
+    dense_layers = get("first_k_dense_replace", 0)
+    common = dense_layers * inner + (layers - dense_layers) * shared
+    routed = (layers - dense_layers) * expert_width
+    return common + routed * experts, common + routed * get("num_experts_per_tok", 0)
+
+
+def _has_unread_layers(config: JsonObject) -> bool:
+    """Return whether a model has experts under other keys, further dense layers or cross-attention."""
+    mentions_experts = re.search("expert|moe", " ".join(config))
+    return bool(
+        config.get("mlp_only_layers")
+        or _get(config, "decoder_sparse_step", 1) > 1
+        or config.get("add_cross_attention")
+        or (
+            mentions_experts
+            and not all(map(config.get, ("num_local_experts", "num_experts_per_tok")))
+        )
+    )
+
+
+def _count_embeddings(config: JsonObject, hidden: int, is_gated: bool) -> tuple[int, int, int]:
+    """Return the parameters outside the layers, the width of the logits and the patches of an image."""
+    get = partial(_get, config)
+    if "patch_size" in config:
+        patches = (get("image_size") // get("patch_size")) ** 2 + 1  # with the class token
+        return hidden * (patches + get("num_channels", 3) * get("patch_size") ** 2), 0, patches
+    classes = config.get("architectures")
+    logits = get("vocab_size") if not classes or _LANGUAGE_HEADS.search(str(classes)) else 0
+    embeddings = get("word_embed_proj_dim", hidden) * get("vocab_size")
+    if not config.get("tie_word_embeddings", not is_gated):
+        embeddings += hidden * logits
+    if config.get("model_type") in _LEARNED_POSITIONS:
+        embeddings += hidden * get("max_position_embeddings", 0)
+    return embeddings, logits, 0

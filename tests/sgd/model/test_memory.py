@@ -20,6 +20,7 @@ GPT3 = {
     "n_layer": 96,
     "vocab_size": 51200,
     "resid_pdrop": 0.1,
+    "activation_function": "gelu",
 }
 MISTRAL = {
     "model_type": "mistral",
@@ -211,7 +212,7 @@ def test_routed_experts(tmp_path):
     "keys",
     [
         {"model_type": "zamba"},
-        {"model_type": "mixtral"},
+        {"model_type": "mixtral", "num_local_experts": None},
         {"moe_num_experts": 64},
         {"num_experts": 8, "num_experts_per_tok": 2, "decoder_sparse_step": 2},
     ],
