@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import math
+
 import pytest
+from scipy import stats
 
 from spn.core.distributions.families import Deterministic, Erlang
 from spn.core.errors import DataError, ModelError
@@ -292,3 +295,68 @@ def test_invalid_jmt_model_is_rejected(text: str, code: str, says: str) -> None:
         parse(text)
     first = caught.value.diagnostics[0]
     assert first.span is not None and first.code == code and says in first.message
+
+
+def move(source, target, delay, servers=1, tokens=1):
+    arcs = (vectors((name, {"C": tokens})) for name in (source, target))
+    return next(arcs), vectors(), next(arcs), delay, servers, -1
+
+
+@pytest.mark.parametrize(
+    ("delay", "reference"),
+    [
+        (times("GammaDistr", alpha=1.5, beta=2), stats.gamma(1.5, scale=2)),
+        (times("Lognormal", mu=-0.8, sigma=1.2), stats.lognorm(1.2, scale=math.exp(-0.8))),
+        (times("Weibull", alpha=3, r=0.7), stats.weibull_min(0.7, scale=3)),
+        (times("Pareto", alpha=3, k=2), stats.pareto(3, scale=2)),
+        (times("Normal", mean=1, standardDeviation=2), stats.truncnorm(-0.5, math.inf, 1, 2)),
+    ],
+    ids=["gamma", "lognormal", "weibull", "pareto", "normal"],
+)
+def test_distributions_are_those_that_jmt_samples(delay, reference):
+    text = file(place("P"), transition("t", move("P", "P", delay)), held={"P": {"C": 1}})
+    (timed,) = parse(text).net.transitions
+    moments = timed.distribution.mean(), timed.distribution.variance()
+    assert moments == pytest.approx(reference.stats("mv"))
+
+
+@pytest.mark.parametrize(
+    ("servers", "tokens", "wins"),
+    [
+        (1, 1, 3 / 2),
+        (-1, 1, 3 / 4 + 2 / 3 + 1 / 2),
+        (2, 1, 2 / 3 + 2 / 3 + 1 / 2),
+        (-1, 2, 3 / 4 + 2 / 3 + 1 / 2),
+    ],
+)
+def test_an_immediate_mode_has_its_weight_for_each_busy_server(servers, tokens, wins):
+    """Each second brings 3 batches, for which `a` competes with a mode of one server."""
+    tick = times("Exponential", **{"lambda": 1.0})
+    text = file(
+        place("P"),
+        transition("fill", (vectors(), vectors(), vectors(("P", {"C": 3 * tokens})), tick, 1, -1)),
+        *(
+            transition(name, (vectors(("P", {"C": tokens})), vectors(), vectors(), ZERO, n, -1))
+            for name, n in (("a", servers), ("b", 1))
+        ),
+        held={},
+        more=measure("Firing Throughput", "a", "M1"),
+    )
+    assert solve(parse(text))["a M1"] == pytest.approx(wins)
+
+
+def test_a_source_generates_only_its_own_classes():
+    strategies = (
+        f"<refClass>C</refClass>{times('Exponential', **{'lambda': 0.5})}<refClass>Key</refClass>"
+        '<subParameter classPath="x.ServiceTimeStrategy"><value>null</value></subParameter>'
+    )
+    section = f'<section className="RandomSource">{array("ServiceStrategy", strategies)}</section>'
+    text = file(
+        f'<node name="in">{section}</node>',
+        place("Q"),
+        held={"Q": {"Key": 1}},
+        classes=("C", "Key"),
+        more='<connection source="in" target="Q"/>',
+    )
+    (arrival,) = parse(text).net.transitions
+    assert (arrival.name, arrival.distribution.mean()) == ("in.C", 2)

@@ -114,7 +114,7 @@ def read_sources(sources: JobSources, options: Mapping[str, Any]) -> Sources:
 def read_records(sources: Sequence[StrPath | Trace], options: Mapping[str, Any]) -> Records:
     """Parse the files of one job. The `options` are those of :func:`spn.read_trace`."""
     traces = [source for source in sources if isinstance(source, Trace)]
-    files = list_files(source for source in sources if not isinstance(source, Trace))
+    files = list_files(Path(source) for source in sources if not isinstance(source, Trace))
     if not sources:
         read_each(files, options)  # raises the error that no trace was named
     return _join(_parse(traces, [files], options))
