@@ -186,6 +186,7 @@ class Predict(PredictionCommand):
 
     def run(self) -> int:
         options = self.collect_options() | self.values("validate")
+        options["optimisations"] = options["percentiles"]  # The same outputs show both.
         shown: list[ResultBlock] = []
 
         def print_table(prediction: Prediction) -> None:

@@ -101,3 +101,8 @@ MFU = 0.45
 MFU_ERROR = (0.2, 0.33)
 SMALL_KERNEL_ERROR = (0.6, 0.55)
 SHORT_LAYER = 5e-3  # seconds in a pass
+
+# The seconds that a slow host needs to launch the kernels of one layer's forward and backward pass.
+# The traces of DeepSpeed and of Megatron-LM in li-plus/playground (docs/validation.md) have 76 and 77
+# launches for each such pass, at median intervals of 54 and 93 us. This is the larger product.
+LAYER_LAUNCH = 77 * 93e-6

@@ -51,9 +51,10 @@ from spn.sgd.planning.result import TOLERANCE, Goal, Recommendation, name_plan
 from spn.sgd.planning.search import Search
 from spn.sgd.prediction.advice import SMALL_DEVICE
 from spn.sgd.prediction.basis import Basis, fit_basis
-from spn.sgd.prediction.breakdown import break_down
+from spn.sgd.prediction.breakdown import add_breakdowns
 from spn.sgd.prediction.checks import check_effects, check_parameters, check_size, require_step_time
 from spn.sgd.prediction.frameworks import describe_launch
+from spn.sgd.prediction.input_text import Assumption
 from spn.sgd.prediction.measured import Run, read_runs
 from spn.sgd.prediction.plans import choose_mechanism, resolve_workers
 from spn.sgd.prediction.request import (
@@ -65,7 +66,7 @@ from spn.sgd.prediction.request import (
     split_options,
     with_unknowns,
 )
-from spn.sgd.prediction.result import Assumption, Prediction
+from spn.sgd.prediction.result import Prediction
 from spn.sgd.prediction.solve import add_interval, predict_plans
 from spn.sgd.reading.sources import JobSources, Sources, list_sources, read_sources
 from spn.simulation.estimators.base import PRECISION
@@ -530,8 +531,9 @@ def _recommend(
         cases = {best.plan: result}
         # A nested limit turns the deadline into an error, which must not cost the recommendation.
         with suppress(TimeLimitError), limit(None):
-            breakdowns = break_down(inputs, cases, simulate, context, percentiles=percentiles)
-            prediction = replace(prediction, breakdowns=breakdowns)
+            prediction = add_breakdowns(
+                best.basis, prediction, cases, simulate, context, percentiles
+            )
 
     violated, summary = goal.judge(rows[best], inputs.capacity)
     summary.insert(1, _describe_job(inputs))

@@ -35,8 +35,9 @@ from spn.sgd.model.memory import estimate_memory
 from spn.sgd.model.scenario import Results, TrainingPlan, parameter_values
 from spn.sgd.model.settings import Values
 from spn.sgd.prediction.checks import find_unequal_inputs
+from spn.sgd.prediction.findings import Change, ChangeKind
 from spn.sgd.prediction.frameworks import find_framework_name
-from spn.sgd.prediction.result import Change, ChangeKind, Prediction
+from spn.sgd.prediction.result import Prediction
 
 Simulate = Callable[[Sequence[TrainingPlan]], list[Result | None]]  # None if invalid
 
@@ -73,6 +74,9 @@ def try_changes(
     prediction: Prediction,
     results: Results,
     simulate: Simulate,
+    *,
+    only_repairs: bool,
+    optimisations: bool,
 ) -> Iterator[Trial]:
     """Simulate repairs and common changes of the prediction's focus, one at a time."""
     job = inputs.job
@@ -85,6 +89,8 @@ def try_changes(
     if not result.converged or not traits:
         return  # There is no reliable baseline, or the meaning of the parameters is unknown.
     yield from _try_repairs(inputs, focus, result, simulate)
+    if only_repairs:
+        return
     if focus.workers == 1 or (job and job.size is None and inputs.settings.size is None):
         return  # The other changes concern communication, which is absent or unknown.
     if job and job.lacks_no_sync and focus.follows_schedule:
@@ -110,8 +116,9 @@ def try_changes(
         if "downlink" in result.measures and result["downlink"] > 1 - MIN_GAIN:
             # Neither slack nor smaller gradients relieve a link that is full of parameters.
             candidates = [c for c in candidates if c[0] not in ("bound", "compression")]
+        candidates = [c for c in candidates if optimisations or c[2].kind != "optimisation"]
         yield from _try_parameters(inputs, focus, candidates, result, simulate)
-    yield from _try_mechanisms(inputs, focus, by_mechanism, simulate)
+    yield from _try_mechanisms(inputs, focus, by_mechanism, simulate, optimisations)
 
 
 def _try_repairs(
@@ -149,7 +156,7 @@ def _try_repairs(
     if inputs.slow_link:
         name, measured, nominal = inputs.slow_link
         text = (
-            f"the measurements suggest that the link delivers {format_quantity(measured, BANDWIDTH)}, "
+            f"a measurement of the link shows {format_quantity(measured, BANDWIDTH)}, "
             f"far below the nominal {format_quantity(nominal, BANDWIDTH)}. "
         )
         if inputs.params.get(name) == nominal:
@@ -198,7 +205,11 @@ def _try_parameters(
 
 
 def _try_mechanisms(
-    inputs: Inputs, focus: Configuration, predicted: Mapping[Mechanism, Result], simulate: Simulate
+    inputs: Inputs,
+    focus: Configuration,
+    predicted: Mapping[Mechanism, Result],
+    simulate: Simulate,
+    optimisations: bool,
 ) -> Iterator[Trial]:
     """Try the mechanisms that are already `predicted`, and the common alternatives."""
     if inputs.job and has_other_traffic(inputs.job):
@@ -218,6 +229,9 @@ def _try_mechanisms(
         # A pipeline's step covers one batch in all, not one per worker.
         if other.is_equivalent(mechanism) or Trait.PIPELINE in traits ^ other_traits:
             continue
+        is_optimisation = Trait.SYNCHRONOUS not in traits & other_traits
+        if is_optimisation and not optimisations:
+            continue
         # A model must not win because it declares a faster link or ignores a part of the job.
         unequal = find_unequal_inputs(inputs, (mechanism, other), focus.workers)
         if unequal or configure(inputs, other, focus.workers).omissions != focus.omissions:
@@ -225,7 +239,7 @@ def _try_mechanisms(
         after = predicted.get(other) or simulate([TrainingPlan(other, focus.workers)])[0]
         if after and _is_affordable(inputs, mechanism, before, other, after):
             change = Change(f"use {other}", 0, setting=find_framework_name(inputs, other))
-            if Trait.SYNCHRONOUS not in traits & other_traits:
+            if is_optimisation:
                 change = replace(change, kind="optimisation", cost=_name_drawback(other, after))
             elif Trait.SHARDED_OPTIMIZER in traits and not _is_fully_sharded(other, after):
                 change = replace(change, cost="memory")

@@ -32,9 +32,9 @@ from spn.sgd.model.scenario import TrainingPlan, list_parameters
 from spn.sgd.model.settings import CORRECTIONS
 from spn.sgd.model.terms import FAILURE_TERMS, TERMS, solve_failures
 from spn.sgd.model.variants import NEGLIGIBLE, choose_graph, is_traced_bucket
+from spn.sgd.prediction.input_text import Assumption
 from spn.sgd.prediction.posterior import CalibratedInputs
 from spn.sgd.prediction.priors import Prior
-from spn.sgd.prediction.result import Assumption
 from spn.sgd.prediction.sensitivity import describe_range
 
 Origins = dict[str, tuple[Origin, str]]  # by parameter name, with a note

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
+from dataclasses import field, replace
 from functools import partial
 
 from spn.core.errors import require
@@ -28,13 +28,16 @@ from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.means import align_means
 from spn.sgd.model.memory import estimate_memory
 from spn.sgd.model.scenario import TrainingPlan, read_values
-from spn.sgd.prediction.fitting import fit_runs
+from spn.sgd.prediction.explanations import warn_implausible
+from spn.sgd.prediction.fitting import FIT_SEED, fit_runs
 from spn.sgd.prediction.logged_runs import (
+    Substitutes,
     apply_timers,
     describe_logged_runs,
     find_logged_run,
     restore_runs,
 )
+from spn.sgd.prediction.losses import Evidence, weigh_evidence
 from spn.sgd.prediction.measured import Run, check_passes
 from spn.sgd.prediction.posterior import CalibratedInputs, Posterior
 from spn.sgd.prediction.priors import list_priors
@@ -58,6 +61,8 @@ class Basis:
         ``spn record`` counted.
     assumes_memory : bool
         Whether the memory of a device is only the default of ``spn plan``.
+    evidence : Evidence
+        How much of each run the known inputs explain.
     """
 
     given: Inputs
@@ -67,6 +72,7 @@ class Basis:
     warnings: Sequence[Note] = ()
     count: Count | None = None
     assumes_memory: bool = False
+    evidence: Evidence = field(default_factory=Evidence)
 
     @property
     def capacity(self) -> float:
@@ -152,7 +158,26 @@ def fit_basis(
     is_pass_timed = inputs.job or ("compute" in inputs.params and not is_timed_by_runs)
     is_contradicted = is_pass_timed and posterior.is_contradicted
     warnings += map(make_caveat, check_passes(runs, inputs.job, are_explained=not is_contradicted))
-    return Basis(inputs, posterior, posterior.apply(inputs), replay, warnings, counted)
+    return _add_evidence(
+        Basis(inputs, posterior, posterior.apply(inputs), replay, warnings, counted),
+        substitutes,
+        context,
+    )
+
+
+def _add_evidence(basis: Basis, substitutes: Substitutes, context: Context) -> Basis:
+    """Find what the runs leave unexplained, and warn if the fit needs an implausible input."""
+    posterior = basis.posterior
+    timers = {plan for plan, original in substitutes.items() if original is None}
+    runs = [x for x in posterior.fitted_runs if x.run.plan not in timers]
+    context = replace(context, seed=FIT_SEED)
+    evidence = weigh_evidence(basis.given, runs, context, times_links=bool(timers))
+    if posterior.explanations:
+        warning = warn_implausible(
+            posterior.explanations, posterior.deciding_workers, lists_others=not evidence.worst
+        )
+        posterior = replace(posterior, warnings=(*posterior.warnings, warning))
+    return replace(basis, posterior=posterior, evidence=evidence)
 
 
 def _warn_impossible_runs(inputs: Inputs, runs: Sequence[Run]) -> Iterator[Note]:

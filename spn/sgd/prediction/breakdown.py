@@ -5,6 +5,9 @@ by ablation instead: a cause is charged the time that a simulation without it sa
 500 ms, or 340 ms on an *instant* network, and a worker computes for 300 ms, then the network costs
 160 ms. The other 40 ms are *waiting*, for stragglers, a server or a pipeline's bubble.
 
+If measured runs are slower than their known inputs explain (see `losses`), only the step with those
+inputs is split. The rest is *unexplained*, and is blamed on no bottleneck.
+
 The median and the 99th percentile of a step come from a further simulation, which records the
 firings of every worker.
 """
@@ -21,12 +24,13 @@ import numpy as np
 
 from spn.core import budget
 from spn.core.arrays import Floats
+from spn.core.formatting import count
 from spn.core.net.model import count_nodes, name_initial_tokens
 from spn.core.note import Note
-from spn.core.result import Result
+from spn.core.result import Estimate, Result
 from spn.experiments.pool import LocalPool
 from spn.experiments.runner import Context
-from spn.lang.overrides import Setting
+from spn.lang.overrides import Params, Setting
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.variation import list_loader_waits
 from spn.sgd.mechanism import Trait
@@ -37,6 +41,7 @@ from spn.sgd.model.scenario import (
     MAX_TRIAL_FIRINGS,
     Results,
     TrainingPlan,
+    get_pace,
     list_paces,
     local_time,
     parameter_values,
@@ -44,8 +49,12 @@ from spn.sgd.model.scenario import (
 )
 from spn.sgd.model.settings import Values, parse_numbers
 from spn.sgd.prediction.advice import MIN_GAIN, Simulate, select_changes, try_changes
+from spn.sgd.prediction.basis import Basis
+from spn.sgd.prediction.causes import describe_loss, list_causes
+from spn.sgd.prediction.findings import UNKNOWN, Breakdown
 from spn.sgd.prediction.intervals import list_own_times, summarise_result
-from spn.sgd.prediction.result import Breakdown, Prediction
+from spn.sgd.prediction.losses import TOLERANCE, apply_known
+from spn.sgd.prediction.result import Prediction
 from spn.simulation.timeline import record_activities, step_transitions
 
 # A network whose transfers take practically no time.
@@ -70,14 +79,16 @@ MAX_UNFOLDED_NODES = 100_000
 
 
 def explain_prediction(
-    inputs: Inputs,
+    basis: Basis,
     prediction: Prediction,
     results: Results,
     context: Context,
     *,
     percentiles: bool,
+    optimisations: bool,
 ) -> Prediction:
     """Add where the time goes with the most workers, and which changes would help."""
+    inputs = basis.inputs
     predicted = dict(
         zip(results, (row.result for row in prediction.rows if row.result), strict=True)
     )
@@ -92,11 +103,20 @@ def explain_prediction(
     cases = {p: predicted[p] for p in largest if not math.isnan(predicted[p]["efficiency"])}
     try:
         with budget.limit(None):  # turns the deadline into an error here
-            prediction = replace(
-                prediction,
-                breakdowns=break_down(inputs, cases, simulate, context, percentiles=percentiles),
+            prediction = add_breakdowns(basis, prediction, cases, simulate, context, percentiles)
+            # The gain of a change depends on why the time is lost.
+            is_open = any(
+                "unexplained" in b.parts and b.bottleneck == UNKNOWN
+                for b in prediction.breakdowns[:1]
             )
-            trials = try_changes(inputs, prediction, results, simulate_change)
+            trials = try_changes(
+                inputs,
+                prediction,
+                results,
+                simulate_change,
+                only_repairs=is_open,
+                optimisations=optimisations,
+            )
             changes, unconverged = select_changes(trials)
     except budget.TimeLimitError:
         note = Note("no time was left to look for improvements")
@@ -108,13 +128,90 @@ def explain_prediction(
     return replace(prediction, changes=changes, notes=notes)
 
 
-def break_down(
-    inputs: Inputs,
+def add_breakdowns(
+    basis: Basis,
+    prediction: Prediction,
     cases: Results,
     simulate: Simulate,
     context: Context,
-    *,
-    percentiles: bool = True,
+    percentiles: bool,
+) -> Prediction:
+    """Add the parts of each step as far as the measurements show them, and the possible causes."""
+    evidence = basis.evidence
+    # Small losses can add up to a large one only beyond the runs.
+    is_beyond = evidence.losses and any(p.workers > evidence.losses[-1].workers for p in cases)
+    has_losses = evidence.worst or (is_beyond and not evidence.is_single_step)
+    changes = evidence.list_known(basis.given, basis.calibrated) if has_losses else {}
+    partial_splits = {
+        plan: breakdown
+        for plan, result in cases.items()
+        if changes and (breakdown := _split_known(basis.inputs, plan, result, changes, simulate))
+    }
+    others = {plan: result for plan, result in cases.items() if plan not in partial_splits}
+    whole = _break_down(basis.inputs, others, simulate, context, percentiles)
+    by_plan = partial_splits | dict(zip(others, whole, strict=True))
+    prediction = replace(prediction, breakdowns=tuple(by_plan[plan] for plan in cases))
+    if (worst := evidence.worst) and (partial_splits or prediction.alerts):
+        causes = list_causes(basis, worst, partial(try_plans, basis.given, context=context))
+        return replace(prediction, unexplained=describe_loss(basis, worst), causes=causes)
+    if partial_splits:
+        text = "The unexplained time is extrapolated from small losses, whose cause no run shows."
+        return replace(prediction, unexplained=text)
+    return _doubt_computation(basis, prediction) if evidence.is_single_step else prediction
+
+
+def _doubt_computation(basis: Basis, prediction: Prediction) -> Prediction:
+    """Withdraw the parts and the bottleneck that merely divide one measured step by a guess."""
+    priors = basis.evidence.losses[0].fitted.slopes
+    is_guessed = any(prior.name == "bandwidth" and prior.shape == "guessed" for prior in priors)
+    breakdowns = []
+    for b in prediction.breakdowns:
+        parts = b.parts
+        if is_guessed and b.bottleneck != "data loader":
+            timed = {name: x for name, x in parts.items() if name == "data loader"}
+            parts = timed | {"unexplained": sum(parts.values()) - sum(timed.values())}
+        is_open = b.bottleneck == "compute" or "unexplained" in parts
+        breakdowns.append(replace(b, parts=parts, bottleneck=UNKNOWN if is_open else b.bottleneck))
+    text = (
+        "Runs of one size cannot show how much of a step is computation. To find out, add a run "
+        f"with {count(basis.given.tensor, 'worker')}."
+    )
+    return replace(prediction, breakdowns=tuple(breakdowns), unexplained=text)
+
+
+def _split_known(
+    inputs: Inputs, plan: TrainingPlan, result: Result, changes: Params, simulate: Simulate
+) -> Breakdown | None:
+    """Split the step that the known inputs give, or return None if that is nearly the whole step."""
+    known_plan = apply_known(plan, changes)
+    (known,) = simulate([known_plan])
+    step_time = plan.workers / get_pace(known) if known else math.inf
+    unexplained = result["step_time"] - step_time
+    if known is None or unexplained <= TOLERANCE * result["step_time"]:
+        return None
+    measures = {"step_time": Estimate(value=step_time)}
+    if load := summarise_result(inputs, plan, known).load:
+        measures["link_load"] = Estimate(value=load)
+    known = replace(known, measures={**known.measures, **measures})
+    instant = plan.workers / list_paces(simulate([_make_instant(known_plan)]))[0]
+    known_inputs = inputs.with_params(known_plan.overrides)
+    parts, bottleneck = _split_step(known_inputs, known_plan, known, instant, simulate)
+    # Computation may hide another cause, whereas a longer wait that is known cannot.
+    waits = [seconds for name, seconds in parts.items() if name != "compute"]
+    if bottleneck == "compute" or max(waits) < unexplained:
+        bottleneck = UNKNOWN
+    return Breakdown(
+        mechanism=plan.mechanism.name,
+        workers=plan.workers,
+        median=math.nan,
+        p99=math.nan,
+        parts=parts | {"unexplained": unexplained},
+        bottleneck=bottleneck,
+    )
+
+
+def _break_down(
+    inputs: Inputs, cases: Results, simulate: Simulate, context: Context, percentiles: bool
 ) -> tuple[Breakdown, ...]:
     """Split the step of each plan by comparison with an instant network and data loader."""
     instant = [_make_instant(plan) for plan in cases]

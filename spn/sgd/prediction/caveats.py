@@ -26,8 +26,8 @@ from spn.sgd.model.configuration import Configuration
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.variants import needs_schedule
 from spn.sgd.prediction.frameworks import ZERO3_CAVEAT
+from spn.sgd.prediction.input_text import Assumption
 from spn.sgd.prediction.intervals import Outcome, bound_stalls, list_own_times, recording_error
-from spn.sgd.prediction.result import Assumption
 from spn.traces.fitting.independence import independence
 
 # These values are judgements, and change no estimate. The bandwidth is 100 Gbit/s.

@@ -13,10 +13,10 @@ from spn.core.formatting import count, format_quantity, format_time
 from spn.core.note import Note
 from spn.sgd.caveat import IMPLAUSIBLE_CODE, make_caveat
 from spn.sgd.model.inputs import SLOW_LINK_LIMIT
+from spn.sgd.prediction.input_text import describe_value
 from spn.sgd.prediction.intervals import Z
 from spn.sgd.prediction.posterior import Scores
 from spn.sgd.prediction.priors import Prior
-from spn.sgd.prediction.result import describe_value
 
 IMPLAUSIBLE_SCORE = 2.5  # A normal score exceeds this with a probability of 0.6 %.
 MAX_RESIDUAL = 3.0  # The three-sigma rule: a larger residual or score is a contradiction.
@@ -32,11 +32,14 @@ def measure_excess(prior: Prior, score: float) -> float:
     return abs(score) - (MAX_RESIDUAL if prior.shape == "measured" else IMPLAUSIBLE_SCORE)
 
 
-def warn_implausible(explanations: Mapping[Prior, Scores], deciding_workers: int) -> Note:
+def warn_implausible(
+    explanations: Mapping[Prior, Scores], deciding_workers: int, *, lists_others: bool
+) -> Note:
     """Describe the explanations, of which the prediction uses the first, and how to test them.
 
     Other inputs that are far off in the first explanation are named with it. A run with
-    `deciding_workers` would tell them apart, unless that number is 0.
+    `deciding_workers` would tell them apart, unless that number is 0. The other explanations are
+    left out if the output has a table of the possible causes.
     """
     (first, scores), *others = explanations.items()
     far_off = [
@@ -47,7 +50,7 @@ def warn_implausible(explanations: Mapping[Prior, Scores], deciding_workers: int
     ]
     used = ", and that ".join(_compare_with_stated(p, scores[p]) for p in (first, *far_off))
     message = f"the measured runs differ from what was expected. The prediction assumes that {used}"
-    if others:
+    if others and lists_others:
         lead = "They would also be explained if"
         if far_off:
             lead = "In place of the first, it may be that"
@@ -55,11 +58,13 @@ def warn_implausible(explanations: Mapping[Prior, Scores], deciding_workers: int
         alternatives = separator.join(_describe(prior, other[prior]) for prior, other in others)
         advice = _advise_measurement(explanations, deciding_workers)
         message += f". {lead} {alternatives}. To decide, {advice}"
-    if scores[first] > 0:
+    if scores[first] > 0 and lists_others:
         message += (
             ". One slow device or a slow data loader has a similar effect, and would show in a "
             "recording of all ranks"
         )
+    elif not lists_others:
+        message += ", which is only one of the possible causes"
     message += ". Also check the units and settings of the runs"
     return make_caveat(message, IMPLAUSIBLE_CODE)
 

@@ -62,15 +62,10 @@ from spn.sgd.model.scenario import (
     try_plans,
 )
 from spn.sgd.model.settings import Values
-from spn.sgd.prediction.explanations import (
-    IMPLAUSIBLE_SCORE,
-    MAX_RESIDUAL,
-    measure_excess,
-    warn_implausible,
-)
+from spn.sgd.prediction.explanations import IMPLAUSIBLE_SCORE, MAX_RESIDUAL, measure_excess
 from spn.sgd.prediction.intervals import Outcome, Z, estimate_run_error, summarise_result
 from spn.sgd.prediction.measured import Run
-from spn.sgd.prediction.posterior import ListPriors, Posterior, Scores, convert_scores
+from spn.sgd.prediction.posterior import FittedRun, ListPriors, Posterior, Scores, convert_scores
 from spn.sgd.prediction.priors import MAX_SCORE, Prior
 
 # The search makes discrete choices, and on some runs any threshold is close enough for noise to tip
@@ -159,9 +154,9 @@ def fit_runs(
     overruled = [p for p, z in mode.items() if p.shape == "measured" and abs(z) > MAX_RESIDUAL]
     is_contradicted = bool(warnings or overruled)
     # The runs may say so little about the first explanation that its input has been reset.
+    scores = {}
     if explanations and next(iter(explanations)) in mode:
         scores = {prior: other.label_scores(other.scores) for prior, other in explanations.items()}
-        warnings.append(warn_implausible(scores, _choose_deciding_run(explanations)))
         # The input that matters with the fewest workers carries the others into all intervals.
         carrier = min(explanations, key=lambda prior: prior.min_workers)
         extremes[carrier] += list(scores.values())[1:]
@@ -171,6 +166,9 @@ def fit_runs(
         deviations=dict(zip(fit.list_free(), np.sqrt(np.diag(covariance)).tolist(), strict=True)),
         extremes=extremes,
         runs=tuple((run, run.workers / t) for run, t in zip(runs, held_out_times, strict=True)),
+        fitted_runs=tuple(map(fit.describe_run, range(len(runs)))),
+        explanations=scores,
+        deciding_workers=_choose_deciding_run(explanations) if scores else 0,
         misfit=misfit,
         warnings=tuple(warnings),
         is_contradicted=is_contradicted,
@@ -720,6 +718,15 @@ class _Fit:
             compute = list_parameters(self.inputs, plan)["compute"].value
             plan = plan.with_params({"compute": self._compare_passes(scores)[i] * float(compute)})
         return plan
+
+    def describe_run(self, i: int) -> FittedRun:
+        """Return run i at the current point."""
+        scores = self.label_scores(self.scores)
+        priors = self.priors_by_run[i]
+        plan = self._build_plan(i, scores)
+        values = {prior: prior.compute_value(scores[prior]) for prior in priors if prior in scores}
+        slopes = {prior: float(self.jacobian[i, self.priors.index(prior)]) for prior in priors}
+        return FittedRun(self.inputs, self.runs[i], plan, values, float(self.times[i]), slopes)
 
     def _compare_passes(self, scores: Scores) -> Floats:
         """Return the time of a pass in each run, relative to one with the predicted batch."""

@@ -10,11 +10,13 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field, replace
+from functools import cached_property
 
 from spn.core.immutable import immutable
 from spn.core.note import Note
 from spn.sgd.empirical import SLOW_LINK
-from spn.sgd.model.inputs import SLOW_LINK_LIMIT, Inputs
+from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.scenario import TrainingPlan, local_time, read_values
 from spn.sgd.model.settings import Values
 from spn.sgd.prediction.intervals import Z
 from spn.sgd.prediction.measured import Run
@@ -51,6 +53,34 @@ class CalibratedInputs:
     extremes: dict[Prior, list[Values]] = field(default_factory=dict)
 
 
+@immutable(slots=False, eq=False)
+class FittedRun:
+    """A run as the calibrated model reproduces it.
+
+    Attributes
+    ----------
+    plan : TrainingPlan
+        The plan of the run, with the fitted `values`.
+    modelled : float
+        The seconds per step of that plan.
+    slopes : mapping
+        For each uncertain input that affects the run, the derivative of that time with respect to
+        the input, or to its inverse if it is a rate.
+    """
+
+    inputs: Inputs
+    run: Run
+    plan: TrainingPlan
+    values: Mapping[Prior, float]
+    modelled: float
+    slopes: Mapping[Prior, float]
+
+    @cached_property
+    def work(self) -> float:
+        """The seconds for which a worker computes in a step."""
+        return local_time(read_values(self.inputs, self.plan))
+
+
 @immutable()
 class Posterior:
     """The distribution of the uncertain inputs, given the runs. Without runs, it is the prior.
@@ -66,6 +96,12 @@ class Posterior:
         interval. Further entries are other explanations of the runs, which intervals must cover.
     runs : tuple of (Run, float)
         Each run with its leave-one-out prediction in steps per second, or NaN if there is none.
+    fitted_runs : tuple of FittedRun
+        The runs as the model reproduces them.
+    explanations : mapping
+        If the runs need an implausible input or have several explanations, the scores of each.
+    deciding_workers : int
+        The size of a run that would tell these apart, or 0.
     misfit : float
         The error of the worst run's log step time that noise does not explain.
     warnings : tuple
@@ -79,6 +115,9 @@ class Posterior:
     deviations: Scores = field(default_factory=dict)
     extremes: Mapping[Prior, Sequence[Scores]] = field(default_factory=dict)
     runs: tuple[tuple[Run, float], ...] = ()
+    fitted_runs: tuple[FittedRun, ...] = ()
+    explanations: Mapping[Prior, Scores] = field(default_factory=dict)
+    deciding_workers: int = 0
     misfit: float = 0.0
     warnings: tuple[Note, ...] = ()
     is_contradicted: bool = False
@@ -107,10 +146,6 @@ class Posterior:
         fitted = convert_scores(priors, scores)
         values = {prior.name: prior.stated for prior in priors} | fitted
         inputs = inputs.with_params(fitted)
-        for link in priors:
-            rate = values[link.name]
-            if link.is_nominal and rate < SLOW_LINK_LIMIT * link.stated:
-                inputs = replace(inputs, slow_link=(link.name, rate, link.stated))
         return CalibratedInputs(inputs, values, frozenset(fitted), ranges, extremes)
 
     def _transfer_pass(self, prior: Prior, scores: dict[Prior, float]) -> Prior:

@@ -246,6 +246,10 @@ def _describe_estimated_compute(shape: Transformer, parameter: Parameter) -> Pri
     seconds = float(parameter.value)
     has_small_kernels = shape.has_experts or seconds < shape.layers * empirical.SHORT_LAYER
     centre, deviation = empirical.SMALL_KERNEL_ERROR if has_small_kernels else empirical.MFU_ERROR
+    # However little a layer computes, the host has to launch all its kernels.
+    host_limit = math.log(shape.layers * empirical.LAYER_LAUNCH / seconds)
+    widening = max(0.0, host_limit - centre - Z * deviation) / 2
+    centre, deviation = centre + widening, deviation + widening / Z
     return Prior(
         "compute", seconds, "guessed", seconds, centre, deviation, parameter, tail=ESTIMATE_TAIL
     )

@@ -13,10 +13,10 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import asdict, replace
-from typing import Any, Literal, Self, get_args
+from typing import Any, Self, get_args
 
 from spn.core.display import ResultBlock
-from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, TIME, Dimension
+from spn.core.expr.dimensions import BANDWIDTH
 from spn.core.formatting import (
     count,
     format_amount,
@@ -24,19 +24,31 @@ from spn.core.formatting import (
     format_memory,
     format_quantity,
     format_time,
-    number,
 )
 from spn.core.immutable import immutable
 from spn.core.note import Note, NoteKind
 from spn.core.result import Estimate, value_to_json
 from spn.core.result_table import ResultTable, Row
-from spn.core.table import TERMINAL_WIDTH, Align, Column, Table, drop_empty_columns, width
+from spn.core.table import Align, Column, Table, drop_empty_columns
 from spn.sgd.caveat import GENERAL_CODE, IMPLAUSIBLE_CODE, get_weight
 from spn.sgd.hardware.network import Origin
 from spn.sgd.job.profile import Profile, Recording
 from spn.sgd.model.configuration import Configuration
+from spn.sgd.prediction.findings import Breakdown, Cause, Change, describe_changes, tabulate_causes
+from spn.sgd.prediction.input_text import Assumption, describe_input, is_key_input
 from spn.sgd.prediction.measured import Run
 from spn.sgd.prediction.replay import Count, Replay
+from spn.sgd.prediction.run_text import (
+    MIN_CROSS_VALIDATED,
+    HeldOutRun,
+    describe_calibration,
+    describe_speed_error,
+    describe_validation,
+    format_error,
+    format_held_out,
+    format_run,
+    format_settings,
+)
 
 MAX_WARNINGS = 3  # without --verbose; a judgement, since a long list hides the important ones
 _ALWAYS_SHOWN = ("W0808", "W0809")  # The job does not fit in memory, or contradicts a measurement.
@@ -44,138 +56,10 @@ _FAILURES = (NoteKind.MISSING_POINT, NoteKind.NOT_CONVERGED, NoteKind.CONTRADICT
 MIN_SHOWN_EFFECT = 0.02  # two runs of a job differ by as much
 _VERDICTS = {"memory": "memory_verdict", "recomputed_memory": "recomputed_verdict"}  # by measure
 _MEMORY_DETAILS = (*_VERDICTS.values(), "memory_largest_part")
-ChangeKind = Literal["fault", "setting", "optimisation"]
-# Only --verbose lists the defaults of these details of the nets, which few users could check.
-_TECHNICAL_INPUTS = (
-    "algorithm", "sharing", "order", "round_trips", "node_sum", "layers",
-    "scaling_loss", "fixed_share", "mechanism", "backend", "prefetch",
-)  # fmt: skip
-_INPUT_PHRASES = {
-    "delay 0 s": "no network latency",
-    "switch_buffer deep": "a deep switch buffer (give -p buffer=SIZE if it is under 3 MB)",
-    "update 0 s": "no separate optimizer time",
-    "no_sync() true": "gradients are exchanged only in the last pass",
-    "overlap true": "communication overlaps computation",
-    "overlap false": "communication does not overlap computation",
-    "master_weights true": "32-bit master weights",
-    "recompute false": "no activation checkpointing",
-    "flash_attention true": "flash attention",
-    "peak_workers 1": "the peak was measured on one device",
-    "fused_loss false": "no fused loss",
-}
 _INTERVAL_COLUMN = "90 % interval"
 _TEXT_COLUMNS = (
     "mechanism", "cluster", "settings", "verdict", "with recomputation", "time per step", "bottleneck",
 )  # fmt: skip
-_INPUT_LABELS = {
-    "size": "gradient size",
-    "bucket": "bucket size",
-    "overhead": "overhead of collectives",
-}
-_VALUE_PHRASES = {
-    "compute": "a forward and backward pass takes {}",
-    "update": "the optimizer's update takes {}",
-    "bandwidth": "the network between nodes delivers {}",
-    "local_bandwidth": "the links within a node deliver {}",
-}
-_SHARE_PHRASES = {
-    "spread": "computing time varies by {}",
-    "contention": "transfers slow computation by {}",
-    "scaling_loss": "doubling the workers slows computation by {}",
-    "fixed_share": "{} of a pass is independent of the batch",
-}
-
-
-@immutable()
-class Assumption:
-    """An input of a prediction, with its value in base units and as text.
-
-    ``mechanisms`` names those that get this value, and is empty unless others get another one.
-    An uncertain input has a 90 % interval from ``low`` to ``high``, and as the text ``interval``.
-    If the model ignores the value, ``has_effect`` is false and ``note`` says why.
-    """
-
-    name: str
-    value: float | str
-    text: str
-    origin: Origin
-    note: str = ""
-    mechanisms: tuple[str, ...] = ()
-    low: float | None = None
-    high: float | None = None
-    interval: str = ""
-    has_effect: bool = True
-
-    def describe(self) -> str:
-        """Format the value, with its mechanisms if they differ."""
-        return f"{self.text} ({', '.join(self.mechanisms)})" if self.mechanisms else self.text
-
-
-@immutable(kw_only=True)
-class Breakdown:
-    """Step time of one configuration in seconds: its percentiles, and the parts of its mean."""
-
-    mechanism: str
-    workers: int
-    median: float
-    p99: float
-    parts: dict[str, float]
-    bottleneck: str
-
-    def __str__(self) -> str:
-        parts = ", ".join(f"{name} {format_time(seconds)}" for name, seconds in self.parts.items())
-        setup = f"{self.mechanism} with {count(self.workers, 'worker')}"
-        return f"A step of {setup}: {parts}. Bottleneck: {self.describe_bottleneck()}."
-
-    def describe_bottleneck(self) -> str:
-        """Name the bottleneck, and also the network if it comes a close second."""
-        if self.bottleneck == "compute" and self.parts["network"] > self.parts["compute"] / 2:
-            return "compute, then the network"
-        return self.bottleneck
-
-
-@immutable()
-class HeldOutRun:
-    """A measured run that was not used for calibration, with its predicted throughput.
-
-    ``predicted`` and its 90 % interval from ``low`` to ``high`` are in worker steps per second, as
-    is ``run.value``. They are NaN if the run could not be predicted.
-    """
-
-    run: Run
-    predicted: float
-    low: float
-    high: float
-
-    @property
-    def error(self) -> float:
-        """The relative error of the throughput; positive if the prediction is too high."""
-        return self.predicted / self.run.value - 1
-
-    @property
-    def in_interval(self) -> bool:
-        """Whether the measured throughput lies in the 90 % interval."""
-        return bool(self.low <= self.run.value <= self.high)
-
-    def to_dict(self) -> dict[str, Any]:
-        """Convert to JSON-compatible data."""
-        names = "predicted", "low", "high", "error", "in_interval"
-        return self.run.to_dict() | {name: getattr(self, name) for name in names}
-
-
-@immutable()
-class Change:
-    """A possible change, its relative gain in throughput, and its drawback.
-
-    ``kind`` is "fault" for a repair, "setting" if the training stays the same, and "optimisation"
-    if it does not. ``setting`` says how to make the change in the job's framework.
-    """
-
-    description: str
-    gain: float
-    cost: str = ""
-    kind: ChangeKind = "setting"
-    setting: str = ""
 
 
 @immutable(kw_only=True, repr=False, enforced=True)
@@ -208,9 +92,15 @@ class Prediction(ResultTable):
     assumptions : tuple of Assumption
         Each input and where it comes from.
     breakdowns : tuple of Breakdown
-        Where the time goes, for each mechanism with the most workers.
+        Where the time goes, for each mechanism with the most workers. The ``bottleneck`` is
+        "unknown" unless the measurements show it.
     changes : tuple of Change
-        The best changes to ``focus``.
+        The best changes to ``focus``, except those whose gain depends on an unknown cause.
+    unexplained : str
+        What the measured runs leave open about the time of a step, if anything.
+    causes : tuple of Cause
+        The causes that fit such runs. Each has a ``name``, the value that it would ``need`` (from
+        ``low`` to ``high`` in base units), and the ``test`` that would decide.
     runs : tuple of (Run, float)
         The calibration runs, each with its leave-one-out prediction, or NaN if there is none.
     validation : tuple of HeldOutRun
@@ -238,11 +128,14 @@ class Prediction(ResultTable):
     assumptions: tuple[Assumption, ...] = ()
     breakdowns: tuple[Breakdown, ...] = ()
     changes: tuple[Change, ...] = ()
+    unexplained: str = ""
+    causes: tuple[Cause, ...] = ()
     runs: tuple[tuple[Run, float], ...] = ()
     validation: tuple[HeldOutRun, ...] = ()
     next_measurement: str = ""
     _cluster_name: str = ""
     _memory_matters: bool = True  # whether to show memory without --verbose
+    _shows_compute: bool = True  # whether the efficiency rests on more than an assumption
 
     def with_notes(self, *notes: Note) -> Self:
         """Return a copy with these warnings before the others."""
@@ -295,7 +188,7 @@ class Prediction(ResultTable):
                     "measure": "validation_steps",
                     "value": run.value,
                     "unit": "1/s",
-                    "settings": _format_settings(run),
+                    "settings": format_settings(run),
                     "predicted": held_out.predicted,
                     "error": held_out.error,
                     "in_interval": held_out.in_interval,
@@ -305,25 +198,40 @@ class Prediction(ResultTable):
 
     def to_table(self) -> Table:
         """Tabulate the predictions, next to measured values if there are any."""
+        return self._tabulate(verbose=True)
+
+    def _tabulate(self, verbose: bool) -> Table:
         rows = []
         for row, pair, held_out in zip(
             self.rows, self._list_measured(), self._list_held_out(), strict=True
         ):
             comparison = {}
             if row.result and held_out:
-                comparison["measured"] = format_amount(convert_rate(held_out.run, row))
-                comparison["error"] = _format_error(held_out.error)
+                comparison = self._compare(row, held_out.run, held_out.predicted, "error")
             elif row.result and pair and not self.validation:
-                run, predicted = pair
-                comparison["measured"] = format_amount(convert_rate(run, row))
-                comparison["leave-one-out error"] = _format_error(predicted / run.value - 1)
+                comparison = self._compare(row, *pair, "leave-one-out error")
             cells = {}
             for name, text in self._format_row(row).items():
                 cells[name] = text
                 if name == _INTERVAL_COLUMN:  # Measurements have the unit of this column.
                     cells |= {"measured": "", "error": "", "leave-one-out error": ""} | comparison
+            if not self._cross_validates(verbose):
+                cells["leave-one-out error"] = ""
+            if not (verbose or self._shows_compute):
+                cells["efficiency"] = ""
             rows.append(cells)
         return drop_empty_columns(tabulate(rows))
+
+    def _compare(self, row: Row, run: Run, predicted: float, column: str) -> dict[str, str]:
+        error = predicted / run.value - 1
+        if self._is_synchronous:
+            return {"measured": format_time(run.step_time), column: describe_speed_error(error)}
+        return {"measured": format_amount(convert_rate(run, row)), column: format_error(error)}
+
+    @property
+    def _is_synchronous(self) -> bool:
+        """Whether all rows have a common step of their workers, by which they can be compared."""
+        return all("iterations_per_second" in row.measures for row in self.rows if row.result)
 
     def _format_row(self, row: Row) -> dict[str, str]:
         cells = {name: str(value) for name, value in row.coordinates.items()}
@@ -331,13 +239,18 @@ class Prediction(ResultTable):
             cells["bandwidth"] = format_quantity(row.coordinates["bandwidth"], BANDWIDTH)
         name, unit = find_rate(self.measures)
         if not row.result:
-            return cells | {unit: "failed"}
-        rate = row.measures[name]
-        cells[unit] = format_amount(rate.value)
-        cells[_INTERVAL_COLUMN] = f"{format_amount(rate.low)} to {format_amount(rate.high)}"
-        cells["step time"] = format_time(row.result["step_time"])
-        if name == "steps" and "iterations_per_second" in row.measures:
-            cells["it/s"] = format_amount(row.result["iterations_per_second"])
+            return cells | {"step time" if self._is_synchronous else unit: "failed"}
+        rate, step = row.measures[name], row.measures["step_time"]
+        if self._is_synchronous:
+            cells["step time"] = format_time(step.value)
+            cells[_INTERVAL_COLUMN] = f"{format_time(step.low)} to {format_time(step.high)}"
+            if name == "steps":
+                cells["it/s"] = format_amount(row.result["iterations_per_second"])
+            cells[unit] = format_amount(rate.value)
+        else:
+            cells[unit] = format_amount(rate.value)
+            cells[_INTERVAL_COLUMN] = f"{format_amount(rate.low)} to {format_amount(rate.high)}"
+            cells["step time"] = format_time(step.value)
         cells["efficiency"] = _format_percent(row.result["efficiency"])
         if "duration" in row.measures:
             cells["run time"] = format_duration(row.result["duration"])
@@ -385,9 +298,9 @@ class Prediction(ResultTable):
         yield from self.alerts
         yield from self.summary
         if self.runs:
-            yield _describe_calibration(self.runs)
+            yield describe_calibration(self.runs, self._cross_validates(verbose))
         if compared := [x for x in self.validation if not math.isnan(x.predicted)]:
-            yield from _describe_validation(compared)
+            yield from describe_validation(compared)
         if self.job and self.job.source:
             yield f"Read {self.job.source}"
         if self.job and self.count:
@@ -399,12 +312,15 @@ class Prediction(ResultTable):
         in_table = self._list_held_out()
         if held_out := [x for x in self.validation if x not in in_table]:
             title = "Held-out runs that have no row above"
-            yield tabulate(list(map(_format_held_out, held_out)), title)
-        if others := self._list_other_runs():
+            yield tabulate(list(map(format_held_out, held_out)), title)
+        if self._cross_validates(verbose) and (others := self._list_other_runs()):
             title = "Calibration runs, each predicted from the others"
-            yield tabulate([_format_run(*pair) for pair in others], title)
+            yield tabulate([format_run(*pair) for pair in others], title)
         if self.next_measurement:
             yield self.next_measurement
+
+    def _cross_validates(self, verbose: bool) -> bool:
+        return verbose or len(self.runs) >= MIN_CROSS_VALIDATED
 
     def _list_other_runs(self) -> list[tuple[Run, float]]:
         """Return the calibration runs that the table lacks. It never mixes them with held-out runs."""
@@ -412,15 +328,7 @@ class Prediction(ResultTable):
         return [pair for pair in self.runs if pair not in shown]
 
     def _format_table(self, verbose: bool) -> Table:
-        table = self.to_table()
-        if verbose or width(table) <= TERMINAL_WIDTH:
-            return table
-        # The summary gives the rate of a progress bar, which is the reciprocal of the step time.
-        names = [column.name for column in table.columns]
-        shorter = tabulate(
-            [dict(zip(names, row, strict=True)) | {"it/s": ""} for row in table.rows]
-        )
-        return shorter if width(shorter) <= TERMINAL_WIDTH else table
+        return self._tabulate(verbose)
 
     def blocks(self, verbose: bool = False) -> Iterator[ResultBlock]:
         """Yield the leading blocks, the explanation and the inputs."""
@@ -434,24 +342,17 @@ class Prediction(ResultTable):
     def _explanation_blocks(self, verbose: bool) -> Iterator[ResultBlock]:
         if self.breakdowns:
             yield self._breakdown_table(verbose)
-        yield from self._advice_blocks()
+        if self.unexplained:
+            yield self.unexplained
+        if self.causes:
+            yield tabulate_causes(self.causes)
+        changes = [c for c in self.changes if verbose or c.kind != "optimisation"]
+        setup = f"{self.focus.mechanism} with {count(self.focus.workers, 'worker')}"
+        yield from describe_changes(changes, setup)
         if verbose:
             yield from self.memory.splitlines()
         elif self._memory_matters:
             yield from self.memory.splitlines()[:1]
-
-    def _advice_blocks(self) -> Iterator[ResultBlock]:
-        rows = []
-        for change in self.changes:
-            gain = f"+{_format_percent(change.gain)}"
-            if change.kind == "fault":
-                yield f"Found: {change.description}, the gain would be {gain}."
-            else:
-                rows.append((change.description, gain, change.setting, change.cost))
-        if rows:
-            setup = f"{self.focus.mechanism} with {count(self.focus.workers, 'worker')}"
-            details = Column("gain", Align.RIGHT), Column("how"), Column("drawback")
-            yield Table((Column(f"to speed up {setup}"), *details), tuple(rows))
 
     def _input_blocks(
         self, verbose: bool, origins: Sequence[Origin] = get_args(Origin)
@@ -470,9 +371,9 @@ class Prediction(ResultTable):
                 yield f"Seed {self.seed}."
             return
         for origin in origins:
-            entries = [a for a in self.assumptions if a.origin == origin and _is_key_input(a)]
+            entries = [a for a in self.assumptions if a.origin == origin and is_key_input(a)]
             if entries:
-                yield f"{self._name_origin(origin)}: {', '.join(map(_describe_input, entries))}."
+                yield f"{self._name_origin(origin)}: {', '.join(map(describe_input, entries))}."
         hidden = len(self.caveats) - len(self.alerts) - len(list(self._select_caveats(verbose)))
         more = f" and {count(hidden, 'more warning')}" if hidden else ""
         seed = "" if self.seed is None else f" Seed {self.seed}."
@@ -515,6 +416,7 @@ class Prediction(ResultTable):
             "rows": rows,
             "memory": self.memory,
             "next_measurement": self.next_measurement,
+            "unexplained": self.unexplained,
             "replay": replay,
             "count": self.count and asdict(self.count),
             "traced": self.job and self.job.to_dict(),
@@ -524,65 +426,16 @@ class Prediction(ResultTable):
             "validation": [held_out.to_dict() for held_out in self.validation],
             **{
                 key: [asdict(x) for x in getattr(self, key)]
-                for key in ("assumptions", "breakdowns", "changes")
+                for key in ("assumptions", "breakdowns", "causes", "changes")
             },
         }
         return data | dict(value_to_json(extra))
 
 
-def _is_key_input(entry: Assumption) -> bool:
-    """Return whether an input is listed without --verbose."""
-    if entry.origin == "assumed":
-        return entry.name not in _TECHNICAL_INPUTS
-    if entry.origin == "measured":
-        return entry.name not in ("layers", "order", "operations", "collectives")
-    return True
-
-
-def _describe_input(entry: Assumption) -> str:
-    text = f"{_INPUT_LABELS.get(entry.name, entry.name)} {entry.text}"
-    if entry.name in _SHARE_PHRASES and entry.origin != "given":
-        text = describe_value(entry.name, float(entry.value), NUMBER)
-    return replace(entry, text=_INPUT_PHRASES.get(text, text)).describe()
-
-
-def describe_value(name: str, value: float, dimension: Dimension) -> str:
-    """Say in plain words what it means that an input has a value."""
-    if name in _SHARE_PHRASES:
-        return _SHARE_PHRASES[name].format(f"{number(100 * value, 3)} %") + f" ({name})"
-    return _VALUE_PHRASES.get(name, name + " is {}").format(format_quantity(value, dimension))
-
-
-def _describe_calibration(runs: Sequence[tuple[Run, float]]) -> str:
-    text = f"The model was calibrated on {count(len(runs), 'measured run')}."
-    if not any(run.params for run, _ in runs):
-        text += " Runs are assumed to have the same settings as this prediction."
-    if all(math.isnan(predicted) for _, predicted in runs):
-        return text
-    if len(runs) == 1:
-        return f"{text} The leave-one-out error is the error before calibration."
-    return f"{text} The leave-one-out error shows how well each run is predicted from the others."
-
-
-def _describe_validation(runs: Sequence[HeldOutRun]) -> tuple[str, str]:
-    lead = f"Compared with {count(len(runs), 'measured run')} not used for calibration"
-    inside = sum(run.in_interval for run in runs)
-    if len(runs) == 1:
-        return (
-            f"{lead}, the error is {_format_error(runs[0].error)}.",
-            f"The run lies {'inside' if inside else 'outside'} the 90 % interval.",
-        )
-    mean_error = sum(abs(run.error) for run in runs) / len(runs)
-    return (
-        f"{lead}, the mean absolute error is {100 * mean_error:.1f} %.",
-        f"The 90 % intervals contain {inside} of the {len(runs)} runs.",
-    )
-
-
 def _describe_count(recording: Recording, check: Count) -> str:
     text = (
         f"The recorded job made {format_amount(check.counted)} samples/s, and its model gives "
-        f"{format_amount(check.modelled)} ({_format_error(check.modelled / check.counted - 1)})."
+        f"{format_amount(check.modelled)} ({format_error(check.modelled / check.counted - 1)})."
     )
     if not (recording.pause and recording.step_time):
         return (
@@ -599,41 +452,6 @@ def _describe_count(recording: Recording, check: Count) -> str:
 def format_peak(memory: Estimate) -> str:
     """Format an amount of memory, and mark a lower bound."""
     return f"{'≥ ' if memory.is_lower_bound else ''}{format_memory(memory.value)}"
-
-
-def _format_setting(name: str, value: object) -> str:
-    units = {"compute": TIME, "update": TIME, "size": DATA, "bucket": DATA, "bandwidth": BANDWIDTH}
-    if name in units and isinstance(value, int | float):
-        value = format_quantity(value, units[name])
-    return f"{name}={value}"
-
-
-def _format_settings(run: Run) -> str:
-    return ", ".join(_format_setting(name, value) for name, value in run.params)
-
-
-def _format_run(run: Run, predicted: float, error: str = "leave-one-out error") -> dict[str, str]:
-    return {
-        "mechanism": run.mechanism,
-        "workers": str(run.workers),
-        "settings": _format_settings(run),
-        "measured step": format_time(run.step_time),
-        "predicted": format_time(run.workers / predicted),
-        error: _describe_speed_error(predicted / run.value - 1),
-    }
-
-
-def _describe_speed_error(error: float) -> str:
-    """Put an error of throughput in words, since its sign would mislead beside step times."""
-    if math.isnan(error):
-        return _format_error(error)
-    return f"{100 * abs(error):.1f} % too {'fast' if error > 0 else 'slow'}"
-
-
-def _format_held_out(held_out: HeldOutRun) -> dict[str, str]:
-    run = held_out.run
-    ends = (format_time(run.workers / rate) for rate in (held_out.high, held_out.low))
-    return _format_run(run, held_out.predicted, "error") | {"90 % interval": " to ".join(ends)}
 
 
 def convert_rate(run: Run, row: Row) -> float:
@@ -672,7 +490,7 @@ def find_rate(measures: Mapping[str, object]) -> tuple[str, str]:
     for unit in ("tokens", "samples"):
         if f"{unit}_per_second" in measures:
             return f"{unit}_per_second", f"{unit}/s"
-    return "steps", "steps/s"
+    return "steps", "worker steps/s"
 
 
 def find_cost(measures: Mapping[str, object]) -> str:
@@ -706,10 +524,3 @@ def describe_run(measures: Mapping[str, Estimate]) -> str:
 
 def _format_percent(share: float) -> str:
     return "" if math.isnan(share) else f"{100 * share:.0f} %"
-
-
-def _format_error(share: float) -> str:
-    if math.isnan(share):
-        return "-"
-    # Adding 0.0 turns a negative zero into a positive one.
-    return f"{round(100 * share, 1) + 0.0:+.1f} %"

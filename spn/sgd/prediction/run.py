@@ -60,6 +60,7 @@ def predict(  # noqa: PLR0913 (one keyword for each option)
     validate: Measured | None = None,
     explain: bool = True,
     percentiles: bool = True,
+    optimisations: bool = True,
     preview: Callable[[Prediction], None] | None = None,
     **options: Any,
 ) -> Prediction:
@@ -105,6 +106,8 @@ def predict(  # noqa: PLR0913 (one keyword for each option)
     explain, percentiles : bool
         Whether to also find out where the time goes and which changes would help, and whether that
         includes the median and 99th percentile of a step, which take another run.
+    optimisations : bool
+        Whether to also try changes that alter the training algorithm, such as local SGD.
     preview : callable, optional
         Receives the prediction as soon as its table is complete, before the explanation.
     **options
@@ -171,6 +174,11 @@ def predict(  # noqa: PLR0913 (one keyword for each option)
             return prediction
         at_first_rate = replace(prediction, rows=at_first_rate.rows)
         explained = explain_prediction(
-            basis.inputs, at_first_rate, results, context, percentiles=percentiles
+            basis,
+            at_first_rate,
+            results,
+            context,
+            percentiles=percentiles,
+            optimisations=optimisations,
         )
         return replace(explained, rows=prediction.rows)

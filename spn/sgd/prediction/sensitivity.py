@@ -20,7 +20,7 @@ from spn.core.arrays import Floats
 from spn.core.formatting import count, format_quantity
 from spn.core.shell import quote
 from spn.experiments.runner import Context
-from spn.sgd.empirical import RATE_DRIFT, SCALING_LOSS
+from spn.sgd.empirical import LAYER_LAUNCH, RATE_DRIFT, SCALING_LOSS
 from spn.sgd.mechanism import Trait
 from spn.sgd.model.scenario import TrainingPlan
 from spn.sgd.model.settings import Values
@@ -285,6 +285,9 @@ def _format_suggestion(calibrated: CalibratedInputs, prior: Prior, advice: str) 
 def describe_cause(calibrated: CalibratedInputs, prior: Prior) -> str:
     """Say in plain words what is unknown about an input."""
     if prior.name in calibrated.inputs.derived:
+        shape = calibrated.inputs.terms.shape
+        if shape and shape.layers * LAYER_LAUNCH > 2 * prior.stated:
+            return "a pass does so little work that launching its kernels may take far longer"
         return "no run shows which share of this device's peak speed the job reaches (mfu)"
     if prior.tested_workers:
         return "the runs do not show how many gradients per second the server can handle"

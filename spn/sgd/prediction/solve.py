@@ -11,7 +11,7 @@ therefore subject to the limit, and the table is built from whatever they return
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -46,7 +46,9 @@ from spn.sgd.prediction import intervals, verdicts
 from spn.sgd.prediction.assumptions import list_assumptions
 from spn.sgd.prediction.basis import Basis
 from spn.sgd.prediction.caveats import find_caveats
+from spn.sgd.prediction.extrapolation import Bounds, bound_plans, explain_bounds
 from spn.sgd.prediction.fitting import MIN_LOAD
+from spn.sgd.prediction.input_text import Assumption
 from spn.sgd.prediction.replay import configure_traced
 from spn.sgd.prediction.result import Prediction, describe_run, find_rate
 from spn.sgd.prediction.sensitivity import (
@@ -91,9 +93,11 @@ def predict_plans(
     with budget.suspended():
         summaries = {p: intervals.summarise_result(inputs, p, x) for p, x in results.items()}
     effects: dict[TrainingPlan, Effects] = {}
+    bounds: Bounds = {}
     if table.complete:
         # A nested limit turns the deadline into an error.
         with suppress(budget.TimeLimitError), budget.limit(None):
+            bounds = bound_plans(basis, summaries, context)
             effects = measure_effects(calibrated, summaries, context)
     if not effects:
         warnings.append(
@@ -102,12 +106,16 @@ def predict_plans(
 
     with budget.suspended():
         for plan, result in results.items():
-            predicted = add_interval(basis, plan, result, effects.get(plan, {}))
+            predicted = add_interval(
+                basis, plan, result, effects.get(plan, {}), bounds.get(plan, ())
+            )
             rows[plan] = replace(rows[plan], result=predicted)
         largest = list({plan.mechanism: plan for plan in results}.values())
         focus = largest[0]
         outcomes = {p.configure(inputs): summaries[p] for p in largest}
-        assumptions = tuple(list_assumptions(inputs, largest, calibrated))
+        assumptions = tuple(
+            _mark_undetermined(basis, list_assumptions(inputs, largest, calibrated))
+        )
         caveats = find_caveats(inputs, assumptions, outcomes)
         warnings += [_warn_unsettled(p) for p in largest if _is_unsettled(results[p], summaries[p])]
         memory = estimate_memory(inputs, focus.mechanism, parameter_values(results[focus]))
@@ -129,8 +137,10 @@ def predict_plans(
             replayed=configure_traced(inputs, inputs.job) if inputs.job else None,
             assumptions=assumptions,
             runs=basis.posterior.runs,
-            next_measurement=suggest_measurement(calibrated, effects, basis.runs)
+            next_measurement=_explain_bounds(basis, rows, effects, bounds)
+            or suggest_measurement(calibrated, effects, basis.runs)
             or _explain_width(basis, rows, results, effects),
+            _shows_compute=basis.evidence.shows_compute,
             _cluster_name=inputs.cluster.name,
             _memory_matters=verdicts.is_memory_relevant(inputs, rows.values()),
         )
@@ -156,12 +166,15 @@ def _match_rows(plans: Sequence[TrainingPlan], table: ResultTable) -> dict[Train
     return rows
 
 
-def add_interval(basis: Basis, plan: TrainingPlan, result: Result, effects: Effects) -> Result:
-    """Return a simulation's result in the user's terms, with prediction intervals."""
+def add_interval(
+    basis: Basis, plan: TrainingPlan, result: Result, effects: Effects, bounds: Sequence[float] = ()
+) -> Result:
+    """Return a result in the user's terms, with intervals that contain the step times `bounds`."""
     inputs = basis.inputs
     outcome = intervals.summarise_result(inputs, plan, result)
     simulated = result.measures["steps"]
-    shortest, longest = _find_interval(basis, plan, simulated, outcome, effects)
+    ends = *_find_interval(basis, plan, simulated, outcome, effects), *bounds
+    shortest, longest = min(ends), max(ends)
     applied_share = simulated.value / get_pace(result)
     paces = plan.workers / longest, plan.workers / shortest if shortest else math.inf
     rates = applied_share * paces[0], applied_share * paces[1]
@@ -233,6 +246,40 @@ def _find_limiting_recording(basis: Basis, plan: TrainingPlan) -> Profile | None
     return basis.inputs.job
 
 
+def _mark_undetermined(basis: Basis, entries: Iterable[Assumption]) -> Iterator[Assumption]:
+    """Mark the fitted values that stand for an unknown cause, or that the runs hardly narrow."""
+    evidence = basis.evidence
+    open_names = (
+        set(evidence.list_known(basis.given, basis.calibrated)) if evidence.worst else set()
+    )
+    if not evidence.shows_compute:
+        open_names.add("compute")
+    asked = {p.name for p in basis.calibrated.extremes if p.is_unknown and p.name != "compute"}
+    for entry in entries:
+        is_vague = entry.low is not None and entry.high is not None and entry.high > 2 * entry.low
+        is_open = entry.name in open_names or (is_vague and entry.name not in asked)
+        yield replace(entry, is_determined=False) if entry.origin == "fitted" and is_open else entry
+
+
+def _explain_bounds(
+    basis: Basis,
+    rows: Mapping[TrainingPlan, Row],
+    effects: Mapping[TrainingPlan, Effects],
+    bounds: Bounds,
+) -> str:
+    """Explain the widest interval if it is due to the unknown cause of a loss, or else return ""."""
+    steps = {plan: rows[plan].measures["step_time"] for plan in effects}
+    plan = max(steps, key=lambda plan: steps[plan].high / steps[plan].low, default=None)
+    if plan not in bounds or not steps[plan].high > WIDE_RATIO * steps[plan].low:
+        return ""
+    shortest, longest = bounds[plan]
+    reach = math.log(max(longest, steps[plan].value) / min(shortest, steps[plan].value))
+    # The effect of a fitted input presumes that it is the cause.
+    others = [x.sum() for p, x in effects[plan].items() if p.name not in basis.calibrated.fitted]
+    is_main = basis.evidence.worst or reach > math.log(steps[plan].high / steps[plan].low) / 2
+    return explain_bounds(basis, plan) if is_main and reach > max(others, default=0) else ""
+
+
 def _explain_width(
     basis: Basis,
     rows: Mapping[TrainingPlan, Row],
@@ -242,14 +289,15 @@ def _explain_width(
     """Name the largest source of error in the widest interval, or return "" if none is wide."""
     rates = {plan: rows[plan].measures["steps"] for plan in results}
     plan = min(rates, key=lambda plan: rates[plan].low / rates[plan].high)
-    if not rates[plan].high > WIDE_RATIO * rates[plan].low:
+    is_run = any(run.workers == plan.workers for run in basis.runs)
+    if not rates[plan].high > WIDE_RATIO * rates[plan].low or (is_run and basis.evidence.worst):
         return ""
     outcome = intervals.summarise_result(basis.inputs, plan, results[plan])
     simulated = results[plan].measures["steps"]
     misfit, drift, noise = _list_common_errors(basis, plan, simulated, outcome)
     add_run = "To narrow it, time a run near that size and add it with --measured"
     real_run = "Only a real run of that size gives a firmer number"
-    if any(run.workers == plan.workers for run in basis.runs):
+    if is_run:
         real_run = "Where you have measured a run, rely on that instead"
         add_run = "To narrow it, add runs of other sizes with --measured"
     model_limit = "much of a step is communication or waiting, which the model only approximates"
@@ -377,21 +425,9 @@ def _describe_excess(peak: Estimate, inputs: Inputs) -> str:
 
 def _summarise(plan: TrainingPlan, row: Row, inputs: Inputs) -> str:
     """Return the sentences about one plan with which the output begins."""
-    workers = plan.workers
     steps = row.measures["steps"]
-    name, unit = find_rate(row.measures)
-    rate = row.measures[name]
-    summary = (
-        f"{plan.label}: {format_amount(rate.value)} {unit} "
-        f"in total (90 % interval {format_amount(rate.low)} to {format_amount(rate.high)}), "
-        f"{format_time(row.measures['step_time'].value)} per step."
-    )
-    if (
-        name == "steps"
-        and workers > 1
-        and (iterations := row.measures.get("iterations_per_second"))
-    ):
-        summary += f" A progress bar would show {format_amount(iterations.value)} it/s."
+    name, _ = find_rate(row.measures)
+    summary = f"{plan.label}: {_describe_speed(row.measures)}."
     memory = row.measures.get("memory")
     if memory is not None and memory.value > inputs.capacity:
         return f"{summary} It {_describe_excess(memory, inputs)}."
@@ -404,3 +440,19 @@ def _summarise(plan: TrainingPlan, row: Row, inputs: Inputs) -> str:
             f" {group} workers share each batch: {format_amount(steps.value / group)} batches/s."
         )
     return summary
+
+
+def _describe_speed(measures: Mapping[str, Estimate]) -> str:
+    """Lead with the step time if the workers share their steps, and else with their throughput."""
+    name, unit = find_rate(measures)
+    rate, step = measures[name], measures["step_time"]
+    total = f"{format_amount(rate.value)} {unit} in total"
+    per_step = f"{format_time(step.value)} per step"
+    if not (iterations := measures.get("iterations_per_second")):
+        interval = f"{format_amount(rate.low)} to {format_amount(rate.high)}"
+        return f"{total} (90 % interval {interval}), {per_step}"
+    if name == "steps":
+        total = f"{format_amount(iterations.value)} it/s"
+    return (
+        f"{per_step} (90 % interval {format_time(step.low)} to {format_time(step.high)}), {total}"
+    )

@@ -26,7 +26,8 @@ from spn.sgd.prediction.fitting import has_same_values, scale_pass
 from spn.sgd.prediction.measured import Run, check_passes, read_runs
 from spn.sgd.prediction.plans import keep_global_batch, resolve_workers
 from spn.sgd.prediction.request import list_declared
-from spn.sgd.prediction.result import HeldOutRun, Prediction
+from spn.sgd.prediction.result import Prediction
+from spn.sgd.prediction.run_text import HeldOutRun
 from spn.sgd.prediction.solve import predict_plans
 
 if TYPE_CHECKING:

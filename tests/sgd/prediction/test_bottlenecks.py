@@ -52,8 +52,8 @@ def test_noise_does_not_choose_between_a_server_and_its_link(seed, monkeypatch):
         steps.low < 43.2 and steps.high > 1.5 * 43.2
     )  # A slow link would still gain from workers.
     (warning,) = map(str, table.alerts)
-    assert "assumes that the server needs" in warning and "if the network" in warning
-    assert "time 8 workers" in warning
+    assert "assumes that the server needs" in warning and "one of the possible causes" in warning
+    assert "--measured async-ps:8=TIME" in table.next_measurement
 
 
 @pytest.mark.heavy
@@ -62,7 +62,9 @@ def test_a_saturated_run_shows_a_slow_server(mechanism):
     table = predict_server({1: 0.2, 2: 0.2, 4: 0.4}, 16, mechanism)
     steps = get_steps(table)
     assert steps.value == pytest.approx(10, rel=0.02)
-    assert steps.high < 1.4 * steps.low and not table.alerts
+    assert steps.low > 9 and not table.alerts
+    # With a bound on staleness, one worker at half speed gives the same runs, and 16 / 0.4 steps/s.
+    assert steps.high > 40 if mechanism == "ssp" else steps.high < 1.4 * steps.low
 
 
 @pytest.mark.slow
@@ -133,7 +135,8 @@ def test_a_slow_link_between_two_cards(cluster):
     assert step.value == pytest.approx(8.2, rel=0.1)
     assert step.low < 18.2 / 4 and step.high > 8.2
     (warning,) = map(str, table.alerts)
-    assert "assumes that the links within a node" in warning and "scaling_loss" in warning
+    assert "assumes that the links within a node" in warning
+    assert "only one of the possible causes" in warning
 
 
 @pytest.mark.heavy

@@ -209,4 +209,6 @@ def test_synchronous_jobs_also_get_the_rate_of_a_progress_bar():
     synchronous, asynchronous = prediction.to_dict()["rows"]
     assert (synchronous["value"], synchronous["iterations_per_second"]) == pytest.approx((16, 4))
     assert "iterations_per_second" not in asynchronous
-    assert str(prediction).count("A progress bar would show 4.00 it/s") == 1
+    assert str(prediction).count("4.00 it/s") == 1
+    assert prediction.summary[0].startswith("all-reduce with 4 workers: 250 ms per step (90 %")
+    assert prediction.summary[1].startswith("async-ps with 4 workers: 16.0 worker steps/s")

@@ -41,7 +41,7 @@ def test_errors_and_coverage_reach_every_output(tmp_path):
     assert [float(r["error"]) for r in records if r["measure"] == "validation_steps"] == errors
     text = " ".join(str(prediction).split())
     assert "not used for calibration, the mean absolute error is 30.0 %" in text
-    assert "contain 1 of the 2 runs" in text and "45.5 +10.0 %" in text
+    assert "contain 1 of the 2 runs" in text and "440 ms 10.0 % too fast" in text
 
 
 def test_the_plot_tells_the_two_kinds_of_run_apart():
