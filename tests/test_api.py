@@ -131,7 +131,7 @@ def test_fit_reads_frames_traces_and_files_alike(tmp_path):
         assert spn.fit(data, "exp", samples=0).mean == pytest.approx(0.25)
     frame["wait_ms"] = pd.to_timedelta(2 * frame.duration_ms, unit="ms")
     assert spn.fit(frame, "exp", name="wait_ms", samples=0).mean == pytest.approx(0.5)
-    with pytest.raises(spn.DataError, match="2 columns: duration_ms, wait_ms"):
+    with pytest.raises(spn.DataError, match="one of: duration_ms, wait_ms"):
         spn.fit(frame)
     with pytest.raises(spn.DataError, match="sorted by time"):
         spn.fit(path, censored=[False, False, False, True])

@@ -171,6 +171,20 @@ class TraceCommand(Command):
         option('Column of a table, such as wait or "Closed - Opened", or timer of a log.', "NAME"),
     ] = None
     unit: Annotated[str | None, option("Unit of the durations in a table or log.", "U")] = None
+    pattern: Annotated[
+        str | None, option('Format of a log, such as "step {step} took {time}{unit}".', "REGEX")
+    ] = None
+    json: Json = False
+
+    def reader_options(self) -> dict[str, Any]:
+        """Return the keywords for :func:`spn.read_trace`."""
+        return self.values("column", "unit", "pattern")
+
+
+@dataclass(kw_only=True)
+class TableCommand(TraceCommand):
+    """A command that also reads the exports of other systems."""
+
     where: Annotated[list[str] | None, option("Read only rows such as Agent=A1.", "CONDITION")] = (
         None
     )
@@ -182,14 +196,9 @@ class TraceCommand(Command):
     ] = None
     decimal: Annotated[str | None, option("Decimal mark of a table: . or ,", "MARK")] = None
     sheet: Annotated[str | None, option("Sheet of a workbook.", "NAME")] = None
-    pattern: Annotated[
-        str | None, option('Format of a log, such as "step {step} took {time}{unit}".', "REGEX")
-    ] = None
-    json: Json = False
 
     def reader_options(self) -> dict[str, Any]:
-        """Return the keywords for :func:`spn.read_trace`."""
-        options = self.values("column", "unit", "counts", "dates", "decimal", "sheet", "pattern")
+        options = super().reader_options() | self.values("counts", "dates", "decimal", "sheet")
         return options | ({"where": " and ".join(self.where)} if self.where else {})
 
 

@@ -10,7 +10,7 @@ from typing import Annotated, Any, Literal
 from typer import Argument
 
 from spn.cli.codes import Code
-from spn.cli.command import TraceCommand, Verbose, option
+from spn.cli.command import TableCommand, Verbose, option
 from spn.cli.inputs import trace_path
 from spn.cli.terminal import print_blocks, print_json, print_note
 from spn.core.display import ResultBlock
@@ -32,7 +32,7 @@ FIT_OPTIONS = ("family", "criterion", "method", "zeros", "censored")
 
 
 @dataclass(kw_only=True)
-class FitDurations(TraceCommand):
+class FitDurations(TableCommand):
     """Fit a distribution to the durations in a trace or table. Without options, list its contents.
 
     Examples:

@@ -48,6 +48,7 @@ class Plan(PredictionCommand):
             from spn.sgd.planning.run import plan
             from spn.simulation.executors import cluster
 
+            stack.enter_context(self.advise_conversion())
             if self.scheduler:
                 options["executor"] = stack.enter_context(cluster(self.scheduler))
             recommendation = plan(self.files or (), **options)

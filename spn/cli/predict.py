@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
@@ -126,6 +128,18 @@ class PredictionCommand(TraceCommand):
         options["percentiles"] = self._shows_percentiles()
         return options | {"params": parse_assignments(self.parameter), "progress": status.on_points}
 
+    @contextmanager
+    def advise_conversion(self) -> Iterator[None]:
+        """Say where to give an option for tables that an error asks for."""
+        try:
+            yield
+        except DataError as error:
+            first = error.diagnostics[0]
+            if not re.search(r"--(counts|dates|decimal|sheet|where) ", first.help):
+                raise
+            note = "give that option to `spn trace FILE -o steps.csv`, and predict from steps.csv"
+            raise DataError(replace(first, help=f"{first.help}; {note}")) from None
+
     def _shows_percentiles(self) -> bool:
         from spn.viz.output import IMAGE_FORMATS
 
@@ -194,7 +208,11 @@ class Predict(PredictionCommand):
             print_blocks(shown)
             echo("")
 
-        with budget.limit(self.max_seconds), status.stage("modelling the job"):
+        with (
+            budget.limit(self.max_seconds),
+            status.stage("modelling the job"),
+            self.advise_conversion(),
+        ):
             from spn.sgd.prediction.run import predict  # The import counts towards the time limit.
 
             prediction = predict(

@@ -9,7 +9,7 @@ from typing import Annotated, Any
 from typer import Argument
 
 from spn.cli.codes import Code
-from spn.cli.command import Strict, TraceCommand, Verbose, option
+from spn.cli.command import Strict, TableCommand, Verbose, option
 from spn.cli.inputs import trace_path
 from spn.cli.terminal import print_blocks, print_json, print_note
 from spn.core.display import ResultBlock
@@ -26,7 +26,7 @@ _PHASE_MEANINGS = {
 
 
 @dataclass(kw_only=True)
-class ShowTrace(TraceCommand):
+class ShowTrace(TableCommand):
     """Summarise profiling traces: steps, phases, bytes and invalid records.
 
     The format is detected from the content: Chrome, Kineto, TensorFlow, Horovod, BytePS, Execution

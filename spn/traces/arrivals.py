@@ -30,7 +30,7 @@ def find_hourly_rates(arrivals: Ints) -> dict[int, float]:
 
     Pearson's statistic is divided by the squared coefficient of variation of the gaps, measured in
     expected arrivals. That is the variance of a renewal process's counts relative to a Poisson
-    process, so bursts alone raise no alarm.
+    process, so bursts alone raise no alarm. An F test allows for the error of that estimate.
     """
     if len(arrivals) < 2 or not (arrivals % (24 * HOUR)).any():
         return {}  # Dates without a time of day show nothing.
@@ -50,20 +50,25 @@ def find_hourly_rates(arrivals: Ints) -> dict[int, float]:
     expected = exposure[observed] * counts[observed].sum() / exposure[observed].sum()
     statistic = float(((counts[observed] - expected) ** 2 / expected).sum())
     clock = np.searchsorted(days, day) * rates.sum() + (np.cumsum(rates) - rates)[hour]
-    dispersion = _measure_dispersion(np.diff(clock + rates[hour] * within))
+    dispersion, precision = _measure_dispersion(np.diff(clock + rates[hour] * within))
     freedom = observed.sum() - 1
     if statistic - freedom * dispersion < MIN_VARIATION**2 * counts.sum():
         return {}
-    from scipy.special import chdtrc
+    from scipy.special import fdtrc
 
-    if chdtrc(freedom, statistic / dispersion) > SIGNIFICANCE:
+    if fdtrc(freedom, precision, statistic / freedom / dispersion) > SIGNIFICANCE:
         return {}
     first = 0 if observed.all() else hour[0]
     return {h: float(rates[h]) for h in np.roll(np.arange(24), -first).tolist() if observed[h]}
 
 
-def _measure_dispersion(gaps: Floats) -> float:
-    return max(1.0, float(gaps.var() / gaps.mean() ** 2)) if gaps.any() else 1.0
+def _measure_dispersion(gaps: Floats) -> tuple[float, float]:
+    """Return the squared coefficient of variation, at least 1, and its degrees of freedom."""
+    squares = (gaps - gaps.mean()) ** 2
+    if not squares.var():
+        return 1.0, len(gaps)
+    freedom = 2 * len(gaps) * squares.mean() ** 2 / squares.var()  # Satterthwaite's approximation
+    return max(1.0, float(squares.mean() / gaps.mean() ** 2)), float(freedom)
 
 
 def describe_change(rates: Mapping[int, float]) -> str:
@@ -79,7 +84,7 @@ def write_schedule(rates: Mapping[int, float]) -> Iterator[str]:
     """Yield the lines of a model with these arrivals, like those of the recipe Schedule."""
     values = [number(rate, 3).replace(",", "") for rate in rates.values()]
     last = len(values) - 1
-    yield f"param per_hour[h in 0..{last}] = [  # from {next(iter(rates))}:00"
+    yield f"param per_hour[h in 0..{last}] : number = [  # from {next(iter(rates))}:00"
     for start in range(0, len(values), _PER_LINE):
         is_last = start + _PER_LINE > last
         yield f"  {', '.join(values[start : start + _PER_LINE])}{']' if is_last else ','}"

@@ -134,7 +134,7 @@ def test_columns_of_sizes_go_over_links() -> None:
         ("dist x = joint(a = [-1 ms]) timed t : p -> p ~ x.a", "E0410", "negative"),
         ('dist x = joint("none.csv") timed t : p -> p ~ x.a', "E0801", "none.csv"),
         (
-            'dist x = joint("none.csv", column = "a") timed t : p -> p ~ x.a',
+            'dist x = joint("none.csv", pattern = "a") timed t : p -> p ~ x.a',
             "E0207",
             "options are mark, unit",
         ),

@@ -158,7 +158,7 @@ def test_shares_are_not_samples(column: str) -> None:
 @pytest.mark.parametrize(
     ("table", "warning"),
     [
-        ("forward,count\n10,99\n100,1", "counts or weights"),
+        ("forward,weight\n10,99\n100,1", "weights"),
         ("rank,forward\n" + "0,10\n1,20\n" * 9, "rank 1 takes 2 times as long"),
         ("batch_size,forward_ms\n" + "8,10\n16,20\n" * 9, "batch_size 16 takes 2 times as long"),
     ],

@@ -24,7 +24,7 @@ import numpy as np
 
 from spn.core.errors import ModelError
 from spn.core.files import StrPath
-from spn.core.formatting import count, duration
+from spn.core.formatting import count, format_time
 from spn.core.immutable import immutable
 from spn.experiments.runner import Context
 from spn.lang.overrides import Setting
@@ -402,7 +402,7 @@ def _choose_reading(where: str, rate: float, workers: int, others: Sequence[floa
     """Return the steps of all synchronous workers, if another column shows how they were counted."""
     if others:
         return min(rate, rate * workers, key=lambda reading: abs(math.log(reading / others[0])))
-    problem = f"may have steps of {duration(1 / rate)} or of {duration(workers / rate)}"
+    problem = f"may have steps of {format_time(1 / rate)} or of {format_time(workers / rate)}"
     help = (
         f"write it/s if a step of all {workers} workers counts once, as in a progress bar, or "
         "worker_steps/s if it counts for each of them, as in the output of spn"

@@ -52,7 +52,7 @@ def check_counts(sample: Sample, times: tuple[Column, ...], roles: Roles | None)
             raise make_meaning_error(
                 f"{sheet.path} may be a summary: it has the column {column.text!r}",
                 help=f"give {advise_option('counts', column.text)} if that says how often each "
-                "duration occurred, or --counts 1 to read each row once",
+                "duration occurred, or 1 in its place to read each row once",
             )
 
 

@@ -13,7 +13,7 @@ from spn.core.formatting import list_first
 from spn.core.grouping import index_items
 from spn.traces.arrivals import describe_change, find_hourly_rates
 from spn.traces.classify import by_name, find_pattern
-from spn.traces.errors import make_meaning_error
+from spn.traces.errors import advise_option, make_meaning_error
 from spn.traces.ranks import Position
 from spn.traces.records import CHANGING_RATE, NO_TIME, ZERO_DURATION, Kind, Layer, Origin, Trace
 from spn.traces.table import Table
@@ -84,7 +84,7 @@ def _describe(sample: Sample, meaning: Meaning, roles: Roles, times: Times) -> d
     }
     event = sample.find_named("event", "action") if meaning.reading is Reading.ARRIVALS else None
     if event and len(kinds := list(dict.fromkeys(sample.texts[event]))) > 1:
-        example = f"{event.text} is {list_first(kinds, 3)}; select one with --where"
+        example = f"{event.text} is {list_first(kinds, 3)}; select one, as in {advise_option('where', f'{event.text}={kinds[0]}')}"
         report("events of several kinds, all read as arrivals", example)
     if times.arrivals is not None and (rates := find_hourly_rates(times.arrivals)):
         about["hourly_rates"] = rates

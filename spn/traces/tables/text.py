@@ -101,10 +101,10 @@ class _Splitter:
         best = max(
             values, key=lambda s: (values[s], 0 if any(values.values()) else _count(previews[s]))
         )
-        if best == "," and _is_one_column(whole):
+        if best == "," and _is_one_column(previews[","], whole):
             best = _WHOLE_LINE
         self.separator = best
-        if 2 * values[best] < len(whole):
+        if 2 * values[best] < len(whole) and 2 * _count(previews[best]) < 3 * len(whole):
             self.separator = _BLANKS
             rows = self.preview()
             if not (rows and _are_aligned(rows)):
@@ -185,13 +185,12 @@ def _count(rows: Sequence[Sequence[str]]) -> int:
     return sum(map(len, rows))
 
 
-def _is_one_column(lines: Sequence[str]) -> bool:
+def _is_one_column(rows: Sequence[Sequence[str]], lines: Sequence[str]) -> bool:
     """Check whether the commas are part of the values, as in 1,52 below a single heading."""
     first = next((k for k, line in enumerate(lines) if is_value(line)), 0)
-    if not first or "," in lines[first - 1] or not all(map(is_value, lines[first:][:-1])):
+    if not first or len(rows) != len(lines) or len(rows[first - 1]) > 1:
         return False
     # R writes no heading above the numbers of the rows.
-    labels = [line.partition(",")[0] for line in lines[first:]]
-    return len(labels) < 3 or not (
-        all(map(is_number, labels)) and labels == [str(k + 1) for k in range(len(labels))]
-    )
+    labels = [cells[0] for cells in rows[first:]]
+    counts_up = len(labels) > 2 and labels == [str(k + 1) for k in range(len(labels))]
+    return not counts_up and 2 * sum(map(is_value, lines[first:])) > len(labels)

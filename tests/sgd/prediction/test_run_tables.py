@@ -1,0 +1,126 @@
+"""The forms of measured runs. Each describes a step of 1.25 s on 8 GPUs, with 32 samples on each."""
+
+import pandas as pd
+import pytest
+
+import spn
+from spn.sgd.mechanism import find_mechanism
+from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.terms import Terms
+from spn.sgd.prediction.measured import read_runs
+from tests.traces.tables.test_saved_forms import save_workbook
+
+
+def read(measured, mechanism="all-reduce"):
+    inputs = Inputs(given_terms=Terms(batch=32, sequence=1000))
+    return read_runs(measured, [find_mechanism(mechanism)], ["bandwidth", "compression"], inputs)
+
+
+def write(tmp_path, text):
+    (path := tmp_path / "runs.csv").write_text(text, encoding="utf-8")
+    return path
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "8=0.8it/s",
+        "8=1.25s/it",
+        "8=1250 ms/step",
+        "8=6.4worker_steps/s",
+        "8=204.8 img/sec",
+        "8=25.6samples/s/GPU",
+        "8=204.8k tokens/s",
+        "204,800 tokens/s on 8 GPUs",
+    ],
+)
+def test_runs_in_text(text):
+    (run,), _ = read(text)
+    assert (run.workers, run.step_time) == (8, pytest.approx(1.25))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "Scaling test,\nWorkers,Step Time (ms)\n8,1250",
+        "WORKERS;STEP_TIME\n8;1,25 s",
+        'gpus,step time\n,ms\n8,"1,250.0"',
+        "# GPUs,s/it\n8,1.25",
+        "gpus,it/s\n8,0.8",
+        "gpus,Throughput (images/sec)\n8,204.8",
+        "gpus,tokens/s/GPU\n8 GPUs,25.6k",
+        "gpus,throughput,unit\n8,204.8,samples/s",
+        "| GPUs | Speed |\n| :---: | :---: |\n| 8 | 204.8 samples/sec |",
+        "GPUs\tSpeed\n8\t1.25s/it\n8\t0.8it/s",
+        "gpus,step_s,steps_per_s,steps,throughput\n8,1.25,0.8,100,7",
+        "gpus,step_ms,median_step_ms\n8,1250,1000",
+        "gpus,time per step\n8,00:00:01.25",
+    ],
+)
+def test_tables_of_runs(tmp_path, text):
+    (run,), _ = read(write(tmp_path, text))
+    assert (run.workers, run.step_time) == (8, pytest.approx(1.25))
+
+
+SIZES = [
+    "workers",
+    "GPUs",
+    "num_gpus",
+    "n_devices",
+    "devices",
+    "ranks",
+    "World Size",
+    "Number of GPUs",
+]
+TIMES = ["step_ms", "step time (ms)", "StepTimeMs", "ms/step", "iter_time_ms", "Step Time [ms]"]
+
+
+@pytest.mark.parametrize("header", [f"{s},step_ms" for s in SIZES] + [f"gpus,{t}" for t in TIMES])
+def test_steps_and_runs_share_their_vocabulary(tmp_path, header):
+    path = write(tmp_path, header + "\n8,1250" * 5)
+    (run,), warnings = read(path)
+    job = spn.read_profile(path)
+    assert (run.workers, run.step_time, warnings) == (8, pytest.approx(1.25), [])
+    assert (job.devices, job.step_time) == (8, pytest.approx(1.25))
+
+
+def test_settings_in_any_notation(tmp_path):
+    text = "GPUs;Step time (s);Bandwidth (Gbit/s);Compression\n8;1,25;12,5;0,5"
+    (run,), _ = read(write(tmp_path, text))
+    assert dict(run.params) == {"bandwidth": "12.5 Gbit/s", "compression": "0.5"}
+
+
+def test_workbooks_and_frames(tmp_path):
+    book = save_workbook(tmp_path / "runs.xlsx", Runs=[["Scaling"], ["GPUs", "s/it"], [8, 1.25]])
+    frame = pd.DataFrame({"num_gpus": [8], "Step time": pd.to_timedelta([1.25], "s")})
+    for measured in (book, frame, frame.set_index("num_gpus")):
+        (run,), _ = read(measured)
+        assert (run.workers, run.step_time) == (8, pytest.approx(1.25))
+
+
+def test_steps_per_second_are_a_sum_unless_workers_are_synchronous():
+    assert read("8=6.4steps/s", "async-ps")[0][0].step_time == pytest.approx(1.25)
+    assert read("1=0.8steps/s")[0][0].step_time == pytest.approx(1.25)
+    with pytest.raises(spn.DataError, match=r"steps of 1.25 s or of 10.0 s\n.*it/s"):
+        read("8=0.8steps/s")
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("gpus,throughput\n8,204.8", r"'throughput' .* names no unit\n.*samples/s"),
+        ("gpus,steps_per_s\n8,0.8", "may have steps of"),
+        ("gpus,total_time_s\n8,125", "no column for the speed among: gpus, total_time_s"),
+        ("gpus,duration_ms\n8,125", "no column for the speed"),
+        ("gpus,samples/s (x1000)\n8,0.2", "no column for the speed"),
+        ("gpus,iter time\n8,1.25", "names no unit"),
+        ("nodes,step_s\n1,1.25", "no column for the number of workers"),
+        ("nodes,gpus,step_s\n1,8,1.25\n2,8,1.3", "the same gpus for different nodes"),
+        ("replicas,gpus,step_s\n4,8,1.25", "different numbers"),
+        ("gpus,step_s\n8,OOM\n4,1\n2,1", "line 2: 'OOM'"),
+        ("gpus;step_s\n8;1,250", "may mean 1.2500 or 1250"),
+    ],
+)
+def test_errors_name_the_cause(tmp_path, text, message):
+    with pytest.raises(spn.DataError, match=message):
+        read(write(tmp_path, text))
