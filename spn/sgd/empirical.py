@@ -55,6 +55,10 @@ EXPOSED_SHARE = (0.48, 2.1)
 FIXED_SHARE = (0.05, 1.4)
 SCALING_LOSS = (0.02, 1.5)
 
+# The same for the share of an optimizer's work on the host in which the ranks of a node take turns.
+# This is no estimate: it spans 2 to 98 %, since ranks may have their own cores or all use the same.
+HOST_SHARING = (0.5, 2.4)
+
 # Any host fills a link of up to 1 Gbit/s. TCP's payload is 1,448 of the 1,514 bytes of a frame.
 SLOW_LINK = 125e6  # bytes/s
 SLOW_LINK_SHARE = (3.1, 0.6)

@@ -102,6 +102,8 @@ class MeasuredStep:
         Whether the work ran on an accelerator.
     optimizer : tuple of float
         Start and end of the optimizer on the local clock.
+    host_update : float
+        Share of that time in which an accelerator waited for an optimizer that runs on its host.
     operators : int
         Number of operators or kernels.
     early_updates : int
@@ -141,6 +143,7 @@ class MeasuredStep:
     contention: float | None = None
     on_device: bool = False
     optimizer: tuple[float, float]
+    host_update: float = 0.0
     operators: int = 0
     early_updates: int = 0
     server_update: float = 0.0

@@ -67,6 +67,7 @@ from spn.sgd.job.workload import (
 )
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.model.export import export_model
+from spn.sgd.model.host_update import find_host_share, find_host_slowdown
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.settings import MEANS, Settings
 from spn.sgd.model.variants import (
@@ -606,6 +607,14 @@ def _fit_distributions(workload: Workload) -> tuple[Distribution, Distribution]:
 
 
 def _find_update_share(inputs: Inputs, job: Profile, mechanism: Mechanism, workers: int) -> float:
+    """Return the time of a worker's update, relative to that of a traced worker."""
+    share = _find_updated_part(inputs, job, mechanism, workers)
+    if Trait.SERVER in mechanism.traits:
+        return share
+    return share * find_host_slowdown(inputs, job, workers)
+
+
+def _find_updated_part(inputs: Inputs, job: Profile, mechanism: Mechanism, workers: int) -> float:
     """Return the parameters that a worker updates, relative to a traced worker.
 
     The optimizer's time is taken to be proportional to this share. For ZeRO-1, traced on 2 workers
@@ -628,14 +637,11 @@ def _find_update_share(inputs: Inputs, job: Profile, mechanism: Mechanism, worke
 def _find_saved_update(inputs: Inputs, mechanism: Mechanism, workers: int) -> float:
     """Return how many seconds longer the optimizer takes on a single worker.
 
-    The efficiency is relative to a single worker, which cannot shard its optimizer.
+    The efficiency is relative to a single worker, which neither shards its optimizer nor shares a host.
     """
     job = inputs.job
-    if (
-        job is None
-        or inputs.settings.update is not None
-        or Trait.SHARDED_OPTIMIZER not in mechanism.traits
-    ):
+    is_changed = Trait.SHARDED_OPTIMIZER in mechanism.traits or find_host_share(job)
+    if job is None or inputs.settings.update is not None or not is_changed:
         return 0.0
     whole = _find_update_share(inputs, job, find_mechanism("all-reduce"), 1)
     share = _find_update_share(inputs, job, mechanism, workers)

@@ -35,6 +35,7 @@ from spn.sgd.empirical import COARSE_LAYERS, HEADROOM, MEMORY_MARGIN, WIDTH_PER_
 from spn.sgd.errors import make_parameter_error
 from spn.sgd.job.transformer import Activations
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
+from spn.sgd.model.host_update import find_host_share
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.settings import Values
 
@@ -291,6 +292,8 @@ def find_optimizer_ratio(inputs: Inputs, size: float) -> float | None:
     terms = inputs.terms
     if terms.optimizer_memory is not None:
         return terms.optimizer_memory / size
+    if find_host_share(inputs.job) and not recording.is_counted:
+        return 0.0  # An optimizer on the host keeps its state there.
     # The user may be describing another precision than the recorded one.
     if terms.parameters is not None or terms.master_weights is not None:
         return None

@@ -30,6 +30,7 @@ NODES = "nodes"  # as the value of `shards`, one server for each node
 CORRECTIONS = {
     "scaling_loss": "share of the computing time that each doubling of the workers adds",
     "fixed_share": "share of a pass that does not shrink with the batch",
+    "host_sharing": "share of an update on the host in which the ranks of a node take turns",
 }
 
 
@@ -76,6 +77,7 @@ class Settings:
     reshard: bool | None = declare("bool")
     scaling_loss: float | None = declare("number in 0..1")
     fixed_share: float | None = declare("number in 0..1")
+    host_sharing: float | None = declare("number in 0..1")
     slowdown: tuple[float, ...] = ()  # if it is a list of numbers
     params: Params = field(default_factory=dict)
     redefined: frozenset[str] = frozenset()

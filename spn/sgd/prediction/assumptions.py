@@ -79,7 +79,7 @@ def list_assumptions(
             yield _add_uncertainty(entry, priors[name], calibrated) if name in priors else entry
     # Corrections such as the scaling loss are applied outside the nets, so no model lists them.
     for name, note in CORRECTIONS.items():
-        share = getattr(inputs.settings, name) or 0.0
+        share = calibrated.values.get(name, getattr(inputs.settings, name) or 0.0)
         entry = Assumption(name, share, format_quantity(share, NUMBER), "given", note)
         if name in priors:
             entry = replace(entry, origin="fitted" if name in fitted else "assumed")

@@ -23,6 +23,7 @@ from spn.sgd.job.workload import average_other_collectives, build_workload, has_
 from spn.sgd.mechanism import Trait, find_mechanism
 from spn.sgd.model.compute import estimate_compute
 from spn.sgd.model.configuration import Configuration
+from spn.sgd.model.host_update import count_traced_neighbours, find_host_share
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.variants import needs_schedule
 from spn.sgd.prediction.frameworks import ZERO3_CAVEAT
@@ -61,6 +62,8 @@ def find_caveats(
         yield from _check_device(inputs, job)
         yield from _check_resized(inputs, job)
         yield from _check_pause(inputs, job)
+        if "host_sharing" in assumed:
+            yield from _check_host_update(inputs, job, workers)
         yield from job.notes
         # Slow steps matter most where the most workers wait for each other, and do so most often.
         outcome = max(outcomes.values(), key=lambda x: (x.synchronised, -x.period))
@@ -127,6 +130,24 @@ def _check_pause(inputs: Inputs, job: Profile) -> Iterator[Note]:
     else:
         effect = pause / (pause + recording.pause_every * job.step_time)
         yield doubt_recording(f"{doubt} every {recording.pause_every:,.0f} steps. {advice}", effect)
+
+
+def _check_host_update(inputs: Inputs, job: Profile, workers: int) -> Iterator[Note]:
+    """Warn if an offloaded optimizer may share its host with other ranks than in the trace."""
+    seconds = find_host_share(job) * job.average(lambda step: step.update)
+    finding = f"the optimizer is offloaded to the host, for {format_time(seconds)} of a traced step"
+    per_node = inputs.group_devices().per_node
+    if inputs.per_node == 1 and "per_node" not in inputs.params and not inputs.cluster.name:
+        doubt = "each device is assumed to have a host of its own: give -p per_node=N"
+    elif min(workers // inputs.tensor, per_node) != count_traced_neighbours(job, per_node):
+        doubt = (
+            "the trace does not show whether the ranks of a node compete for its CPU: add a "
+            "--measured run on a full node, or give -p host_sharing=1 if they do and 0 if not"
+        )
+    else:
+        return
+    if workers > inputs.tensor:
+        yield make_caveat(f"{finding}, and {doubt}", "W0802", seconds / job.step_time)
 
 
 def _check_network(

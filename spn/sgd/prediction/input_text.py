@@ -43,6 +43,7 @@ _SHARE_PHRASES = {
     "contention": "transfers slow computation by {}",
     "scaling_loss": "doubling the workers slows computation by {}",
     "fixed_share": "{} of a pass is independent of the batch",
+    "host_sharing": "the ranks of a node take turns for {} of the update on the host",
 }
 
 

@@ -29,6 +29,7 @@ from spn.sgd.errors import make_parameter_error
 from spn.sgd.job.transformer import Transformer
 from spn.sgd.job.workload import find_contention
 from spn.sgd.mechanism import Mechanism, Trait
+from spn.sgd.model.host_update import needs_host_sharing
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import TrainingPlan, list_parameters
 from spn.sgd.model.settings import CORRECTIONS, Values
@@ -331,6 +332,9 @@ def _describe_others(
         yield describe_share("scaling_loss", 1, *empirical.SCALING_LOSS)
     if any(run.work != 1 for run in runs):  # A run has another batch than the prediction.
         yield describe_share("fixed_share", 1, *empirical.FIXED_SHARE)
+    if needs_host_sharing(inputs):
+        prior = describe_share("host_sharing", 1, *empirical.HOST_SHARING)
+        yield replace(prior, stated=empirical.HOST_SHARING[0])
     if job is None and "spread" in values and stated.isdisjoint({"spread", "step"}):
         yield describe_share("spread", 1, empirical.SPREAD, empirical.SPREAD_DEVIATION)
     uses_tcp = "sharing" in parameters and parameters["sharing"].word == "tcp"

@@ -51,6 +51,10 @@ _SHARE_CAUSES = {
         "workers, each of them may take {} longer to compute"
     ),
     "fixed_share": "{} of the computing time may be overhead that does not shrink with the batch",
+    "host_sharing": (
+        "the optimizer is offloaded to the host, and the ranks of a node may have to take turns for "
+        "{} of it"
+    ),
     "contention": "computation may run {} slower while gradients are being transferred",
     "spread": "the computing time may vary by {} from step to step",
 }

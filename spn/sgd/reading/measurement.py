@@ -63,6 +63,8 @@ from spn.traces.steps import Steps, members
 
 # The host waits for PyTorch's loader processes, or DALI is preparing a batch.
 _PREFETCH = r"_MultiProcessingDataLoaderIter.__next__|\[DALI\]\[Executor\] RunCPU"
+# An optimizer that only launches kernels leaves shorter gaps between them. The value is a judgement.
+MAX_LAUNCH_GAP_NS = 10_000_000
 _IN_PLACE_UPDATE = r"^aten::(_foreach_)?(add|sub|addcdiv)_$"
 
 
@@ -73,6 +75,7 @@ class _Activity(NamedTuple):
     work: Computation
     landmarks: Landmarks
     communication: Communication
+    kernels: Intervals  # when the device computed
     loader_waits: Intervals
     explained: Intervals | None  # see _find_explained_time
 
@@ -190,7 +193,9 @@ def _analyse_worker(timeline: Timeline) -> _Activity:
     explained = None
     if not len(transfers) and _lacks_update(timeline, landmarks):
         explained = _find_explained_time(timeline, work)
-    return _Activity(timeline, work, landmarks, communication, loader_waits, explained)
+    is_transfer = np.isin(timeline.trace.kind, (Kind.MEMORY, Kind.COMMUNICATION))
+    kernels = timeline.union(timeline.device & ~is_transfer)
+    return _Activity(timeline, work, landmarks, communication, kernels, loader_waits, explained)
 
 
 def _find_loader_waits(timeline: Timeline, work: Computation, blocked: Intervals) -> Intervals:
@@ -232,7 +237,7 @@ def _find_explained_time(timeline: Timeline, work: Computation) -> Intervals:
 
 def _measure_step(activity: _Activity, window: Window, origin: int) -> MeasuredStep:
     """Measure the step whose work was launched in a window. The trace starts at `origin`."""
-    timeline, work, landmarks, communication, loader_waits, explained = activity
+    timeline, work, landmarks, communication, _, loader_waits, explained = activity
     number, begin, end, marks = window
     zero, stop = work.to_device_time(np.array([begin, end]))
     clock = _LocalClock(zero, stop, clip(communication.blocked, zero, stop))
@@ -269,6 +274,7 @@ def _measure_step(activity: _Activity, window: Window, origin: int) -> MeasuredS
         background=busy.length() * NS - main_stream_time if work.on_device else 0.0,
         on_device=work.on_device,
         optimizer=tuple(clock.read(optimizer).tolist()),
+        host_update=_measure_host_update(activity, optimizer, clock),
         operators=len(timeline.select(work.records, begin, end)),
         early_updates=len(
             timeline.select(landmarks.optimizer_calls, first_gradient, last_gradient)
@@ -309,6 +315,21 @@ def _locate_update(activity: _Activity, updates: Ints, stop: int) -> Ints:
     else:  # TensorFlow interleaves its updates with the backward pass, so count only their own time.
         start = end - timeline.union(updates).length()
     return np.minimum(activity.work.to_device_time(np.array([start, end])), stop)
+
+
+def _measure_host_update(activity: _Activity, optimizer: Ints, clock: _LocalClock) -> float:
+    """Return the share of an update that the host of an accelerator computed itself.
+
+    DeepSpeed's CPU Adam leaves no record of an operator, so the evidence is that no kernel runs.
+    Copies do not count, since an offloaded optimizer sends its results to the device.
+    """
+    seconds = float(np.ptp(clock.read(optimizer)))
+    if not (activity.work.on_device and seconds):
+        return 0.0
+    kernels = clip(activity.kernels, *optimizer)
+    gaps = without(Intervals(optimizer[:1], optimizer[1:]), kernels)
+    is_long = (gaps.end - gaps.start > MAX_LAUNCH_GAP_NS) | (not kernels.length())
+    return float((clock.read(gaps.end) - clock.read(gaps.start))[is_long].sum()) / seconds
 
 
 def _measure_idle_time(clock: _LocalClock, busy: Intervals, optimizer: Ints) -> float:
