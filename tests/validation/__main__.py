@@ -26,6 +26,7 @@ from tests.validation import (
     reading,
     recordings,
     scaling,
+    unseen,
 )
 from tests.validation.recordings import cluster_series
 
@@ -209,6 +210,7 @@ SECTIONS["rank_zero"] = rank_zero
 SECTIONS["later"] = later
 SECTIONS["slow_links"] = slow_links
 SECTIONS["scaling"] = lambda: table(scaling.TITLES, scaling.tabulate())
+SECTIONS["unseen"] = lambda: table(*unseen.tabulate())
 SECTIONS["gpu"] = lambda: table(*gpu.tabulate(gpu.score_pairs(), ["mean + ring", "median + ring"]))
 SECTIONS["pipelines"] = lambda: table(*gpu.tabulate(gpu.score_pipelines(), ["formula"]))
 SECTIONS["collectives"] = lambda: table(
