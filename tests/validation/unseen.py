@@ -2,7 +2,7 @@
 
 import spn
 
-TITLES = "job", "runs", "workers", "real step", "predicted", "90 % interval"
+TITLES = "job", "runs", "workers", "real step", "predicted", "interval"
 RESNET = {"size": "102 MB", "per_node": 8}
 SERVER = {"size": "50 MB", "compute": 0.2, "update": 0}
 

@@ -51,8 +51,8 @@ from spn.sgd.planning.result import TOLERANCE, Goal, Recommendation, name_plan
 from spn.sgd.planning.search import Search
 from spn.sgd.prediction.advice import SMALL_DEVICE
 from spn.sgd.prediction.basis import Basis, fit_basis
-from spn.sgd.prediction.breakdown import add_breakdowns
 from spn.sgd.prediction.checks import check_effects, check_parameters, check_size, require_step_time
+from spn.sgd.prediction.explain import add_breakdowns
 from spn.sgd.prediction.frameworks import describe_launch
 from spn.sgd.prediction.input_text import Assumption
 from spn.sgd.prediction.measured import Run, read_runs

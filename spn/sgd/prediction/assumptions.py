@@ -11,7 +11,7 @@ workers and 25 Gbit/s for a node that the user described as 8 devices and 100 Gb
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 import numpy as np
@@ -32,6 +32,7 @@ from spn.sgd.model.scenario import TrainingPlan, list_parameters
 from spn.sgd.model.settings import CORRECTIONS
 from spn.sgd.model.terms import FAILURE_TERMS, TERMS, solve_failures
 from spn.sgd.model.variants import NEGLIGIBLE, choose_graph, is_traced_bucket
+from spn.sgd.prediction.basis import Basis
 from spn.sgd.prediction.input_text import Assumption
 from spn.sgd.prediction.posterior import CalibratedInputs
 from spn.sgd.prediction.priors import Prior
@@ -48,6 +49,7 @@ _LISTED = (
     "neighbours", "chunks", "deferred", "lifetime", "saving", "downtime", "restoring", "interval",
 )  # fmt: skip
 MIN_HOST_GAPS = 5 * NEGLIGIBLE  # share of a step that is worth listing; a judgement
+VAGUE_RATIO = 2  # between the ends of a fitted value that is not worth listing; a judgement
 _DIMENSIONS = {"time": TIME, "bytes": DATA}
 # These are listed unless they have the value at which they have no effect.
 _NEUTRAL = {
@@ -89,6 +91,25 @@ def list_assumptions(
     for name, value, text, note in inputs.recording.list_facts():
         is_given = name == "unprofiled step" and not inputs.recording.source
         yield Assumption(name, value, text, "given" if is_given else "measured", note)
+
+
+def mark_undetermined(basis: Basis, entries: Iterable[Assumption]) -> Iterator[Assumption]:
+    """Mark the fitted values that stand for an unknown cause, or that the runs hardly narrow."""
+    evidence = basis.evidence
+    open_names = (
+        set(evidence.list_known(basis.given, basis.calibrated)) if evidence.worst else set()
+    )
+    if not evidence.shows_compute:
+        open_names.add("compute")
+    asked = {p.name for p in basis.calibrated.extremes if p.is_unknown and p.name != "compute"}
+    for entry in entries:
+        is_vague = (
+            entry.low is not None
+            and entry.high is not None
+            and entry.high > VAGUE_RATIO * entry.low
+        )
+        is_open = entry.name in open_names or (is_vague and entry.name not in asked)
+        yield replace(entry, is_determined=False) if entry.origin == "fitted" and is_open else entry
 
 
 def _add_uncertainty(entry: Assumption, prior: Prior, calibrated: CalibratedInputs) -> Assumption:

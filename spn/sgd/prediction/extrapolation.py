@@ -12,6 +12,7 @@ import math
 from collections.abc import Iterator, Mapping
 from itertools import groupby
 
+from spn.core.result_table import Row
 from spn.experiments.runner import Context
 from spn.sgd.empirical import MEASUREMENT_ERROR, RUN_ERROR
 from spn.sgd.mechanism import Trait
@@ -20,6 +21,7 @@ from spn.sgd.prediction.basis import Basis
 from spn.sgd.prediction.fitting import MIN_LOAD, SIGNIFICANT_SLOWDOWN, SUSPECT_SCORE
 from spn.sgd.prediction.intervals import Outcome, Z
 from spn.sgd.prediction.losses import Loss, apply_known, waits_for_slowest
+from spn.sgd.prediction.sensitivity import WIDE_RATIO, Effects
 
 MARGIN = math.exp(Z * RUN_ERROR)  # A real run differs from the time that its cause predicts.
 
@@ -42,12 +44,31 @@ def bound_plans(basis: Basis, outcomes: Mapping[TrainingPlan, Outcome], context:
         else:
             times = list(_interpolate(basis, plan, outcome))
         times += _keep_turns(basis, plan, outcome)
-        if times:
+        if times and all(time > 0 for time in times):  # A model may lack a computing time.
             bounds[plan] = min(times) / MARGIN, max(times) * MARGIN
     return bounds
 
 
-def explain_bounds(basis: Basis, plan: TrainingPlan) -> str:
+def explain_bounds(
+    basis: Basis,
+    rows: Mapping[TrainingPlan, Row],
+    effects: Mapping[TrainingPlan, Effects],
+    bounds: Bounds,
+) -> str:
+    """Explain the widest interval if it is due to the unknown cause of a loss, or else return ""."""
+    steps = {plan: rows[plan].measures["step_time"] for plan in effects}
+    plan = max(steps, key=lambda plan: steps[plan].high / steps[plan].low, default=None)
+    if plan not in bounds or not steps[plan].high > WIDE_RATIO * steps[plan].low:
+        return ""
+    shortest, longest = bounds[plan]
+    reach = math.log(max(longest, steps[plan].value) / min(shortest, steps[plan].value))
+    # The effect of a fitted input presumes that it is the cause.
+    others = [x.sum() for p, x in effects[plan].items() if p.name not in basis.calibrated.fitted]
+    is_main = basis.evidence.worst or reach > math.log(steps[plan].high / steps[plan].low) / 2
+    return _describe_doubt(basis, plan) if is_main and reach > max(others, default=0) else ""
+
+
+def _describe_doubt(basis: Basis, plan: TrainingPlan) -> str:
     """Say why the interval of a plan is wide, and which run would narrow it."""
     smallest = basis.evidence.losses[0].workers
     if plan.workers < smallest:

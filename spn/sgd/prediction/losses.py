@@ -158,6 +158,8 @@ def weigh_evidence(
         plan = apply_known(_scale_compute(x.plan, factor), changes)
         losses.append(Loss(x, plan, factor * x.modelled - _bound_saving(x, changes)))
     if any(loss.is_significant for loss in losses):
+        if not all(loss.work > 0 for loss in losses):
+            return Evidence()  # Without a computing time, no part of a step is a loss.
         losses = _simulate(inputs, losses, context)
         if is_relative:
             factor, losses = _absorb_first_loss(inputs, losses)

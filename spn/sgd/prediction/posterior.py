@@ -16,6 +16,7 @@ from spn.core.immutable import immutable
 from spn.core.note import Note
 from spn.sgd.empirical import SLOW_LINK
 from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.means import find_own_means
 from spn.sgd.model.scenario import TrainingPlan, local_time, read_values
 from spn.sgd.model.settings import Values
 from spn.sgd.prediction.intervals import Z
@@ -77,8 +78,9 @@ class FittedRun:
 
     @cached_property
     def work(self) -> float:
-        """The seconds for which a worker computes in a step."""
-        return local_time(read_values(self.inputs, self.plan))
+        """The seconds for which a worker computes in a step, or NaN if the model does not say."""
+        means = find_own_means(self.inputs, self.plan.mechanism, self.plan.workers)
+        return local_time(read_values(self.inputs, self.plan) | means) or math.nan
 
 
 @immutable()

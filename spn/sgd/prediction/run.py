@@ -9,7 +9,7 @@ stage          module         result
 2. configure   ``plans``      a checked ``TrainingPlan`` for each mechanism and number of workers
 3. calibrate   ``basis``      ``Basis``: the inputs, replayed and fitted to any measured runs
 4. solve       ``solve``      ``Prediction``: the throughput of each plan, with its interval
-5. explain     ``breakdown``  where the time of a step goes, and which changes would help
+5. explain     ``explain``    where the time of a step goes, and which changes would help
 =============  =============  ===================================================================
 
 A request without any time of a step goes to ``memory_only`` after the first stage. ``spn.plan``
@@ -27,7 +27,7 @@ from spn.experiments.runner import Context
 from spn.sgd.caveat import make_caveat
 from spn.sgd.model.inputs import ClusterSource
 from spn.sgd.prediction.basis import fit_basis
-from spn.sgd.prediction.breakdown import explain_prediction
+from spn.sgd.prediction.explain import explain_prediction
 from spn.sgd.prediction.measured import add_recordings
 from spn.sgd.prediction.memory_only import asks_only_memory, predict_memory
 from spn.sgd.prediction.plans import list_plans

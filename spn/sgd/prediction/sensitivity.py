@@ -33,6 +33,7 @@ from spn.sgd.prediction.priors import QUEUE, Prior, interpolate_links
 # An input is worth measuring if its ends differ by 20 % of a step. This is a judgement: the model's
 # own error is about as large, and no measurement of an input removes it.
 WIDE = math.log(1.2)
+WIDE_RATIO = 1.3  # An interval is explained if its ends differ by this factor; a judgement.
 # The queue of a server's link matters only between MIN_LOAD and this load. Near a full link, the
 # queue changed three or more workers by under 3 % in our models.
 MAX_LOAD = 0.95

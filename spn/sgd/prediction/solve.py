@@ -11,7 +11,7 @@ therefore subject to the limit, and the table is built from whatever they return
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -43,15 +43,15 @@ from spn.sgd.model.scenario import (
 from spn.sgd.model.settings import Values
 from spn.sgd.model.terms import measure_length, solve_failures
 from spn.sgd.prediction import intervals, verdicts
-from spn.sgd.prediction.assumptions import list_assumptions
+from spn.sgd.prediction.assumptions import list_assumptions, mark_undetermined
 from spn.sgd.prediction.basis import Basis
 from spn.sgd.prediction.caveats import find_caveats
 from spn.sgd.prediction.extrapolation import Bounds, bound_plans, explain_bounds
 from spn.sgd.prediction.fitting import MIN_LOAD
-from spn.sgd.prediction.input_text import Assumption
 from spn.sgd.prediction.replay import configure_traced
 from spn.sgd.prediction.result import Prediction, describe_run, find_rate
 from spn.sgd.prediction.sensitivity import (
+    WIDE_RATIO,
     Effects,
     describe_cause,
     estimate_drift,
@@ -63,7 +63,6 @@ from spn.sgd.prediction.violations import check_plans
 # The share of the remaining time for the plans themselves. It is a judgement, which leaves some time
 # to report on those that finish.
 SIMULATION_SHARE = 0.8
-WIDE_RATIO = 1.3  # An interval is explained if its ends differ by this factor; a judgement.
 
 
 def predict_plans(
@@ -113,9 +112,7 @@ def predict_plans(
         largest = list({plan.mechanism: plan for plan in results}.values())
         focus = largest[0]
         outcomes = {p.configure(inputs): summaries[p] for p in largest}
-        assumptions = tuple(
-            _mark_undetermined(basis, list_assumptions(inputs, largest, calibrated))
-        )
+        assumptions = tuple(mark_undetermined(basis, list_assumptions(inputs, largest, calibrated)))
         caveats = find_caveats(inputs, assumptions, outcomes)
         warnings += [_warn_unsettled(p) for p in largest if _is_unsettled(results[p], summaries[p])]
         memory = estimate_memory(inputs, focus.mechanism, parameter_values(results[focus]))
@@ -137,7 +134,7 @@ def predict_plans(
             replayed=configure_traced(inputs, inputs.job) if inputs.job else None,
             assumptions=assumptions,
             runs=basis.posterior.runs,
-            next_measurement=_explain_bounds(basis, rows, effects, bounds)
+            next_measurement=explain_bounds(basis, rows, effects, bounds)
             or suggest_measurement(calibrated, effects, basis.runs)
             or _explain_width(basis, rows, results, effects),
             _shows_compute=basis.evidence.shows_compute,
@@ -244,40 +241,6 @@ def _find_limiting_recording(basis: Basis, plan: TrainingPlan) -> Profile | None
     if any(run.workers >= plan.workers for run in basis.runs):
         return None
     return basis.inputs.job
-
-
-def _mark_undetermined(basis: Basis, entries: Iterable[Assumption]) -> Iterator[Assumption]:
-    """Mark the fitted values that stand for an unknown cause, or that the runs hardly narrow."""
-    evidence = basis.evidence
-    open_names = (
-        set(evidence.list_known(basis.given, basis.calibrated)) if evidence.worst else set()
-    )
-    if not evidence.shows_compute:
-        open_names.add("compute")
-    asked = {p.name for p in basis.calibrated.extremes if p.is_unknown and p.name != "compute"}
-    for entry in entries:
-        is_vague = entry.low is not None and entry.high is not None and entry.high > 2 * entry.low
-        is_open = entry.name in open_names or (is_vague and entry.name not in asked)
-        yield replace(entry, is_determined=False) if entry.origin == "fitted" and is_open else entry
-
-
-def _explain_bounds(
-    basis: Basis,
-    rows: Mapping[TrainingPlan, Row],
-    effects: Mapping[TrainingPlan, Effects],
-    bounds: Bounds,
-) -> str:
-    """Explain the widest interval if it is due to the unknown cause of a loss, or else return ""."""
-    steps = {plan: rows[plan].measures["step_time"] for plan in effects}
-    plan = max(steps, key=lambda plan: steps[plan].high / steps[plan].low, default=None)
-    if plan not in bounds or not steps[plan].high > WIDE_RATIO * steps[plan].low:
-        return ""
-    shortest, longest = bounds[plan]
-    reach = math.log(max(longest, steps[plan].value) / min(shortest, steps[plan].value))
-    # The effect of a fitted input presumes that it is the cause.
-    others = [x.sum() for p, x in effects[plan].items() if p.name not in basis.calibrated.fitted]
-    is_main = basis.evidence.worst or reach > math.log(steps[plan].high / steps[plan].low) / 2
-    return explain_bounds(basis, plan) if is_main and reach > max(others, default=0) else ""
 
 
 def _explain_width(

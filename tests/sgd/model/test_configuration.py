@@ -212,7 +212,7 @@ def test_deadline_during_the_explanation_keeps_the_prediction(monkeypatch):
         budget._deadline.set(0.0)
         budget.check()
 
-    monkeypatch.setattr(import_module("spn.sgd.prediction.breakdown"), "break_down", expire)
+    monkeypatch.setattr(import_module("spn.sgd.prediction.explain"), "break_down", expire)
     params = {"compute": 0.1, "size": 1, "spread": 0}
     table = spn.predict(workers=2, params=params, max_seconds=600, seed=1, n_jobs=1)
     assert table["step_time"][0] > 0.1 and "no time was left" in " ".join(table.warnings())

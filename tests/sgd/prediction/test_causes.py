@@ -192,3 +192,14 @@ def test_a_pass_with_little_work_may_wait_for_the_host(tmp_path):
     step = prediction.rows[0].measures["step_time"]
     assert step.low < 0.991 < step.high
     assert "launching its kernels" in prediction.next_measurement
+
+
+def test_a_guessed_network_is_not_named_as_the_bottleneck():
+    prediction = predict(params={"size": "1 GB", "compute": 0.3}, workers=4)
+    assert prediction.breakdowns[0].bottleneck == "unknown" and not prediction.changes
+
+
+def test_a_run_that_the_model_cannot_reproduce_has_no_bottleneck():
+    prediction = predict(**SLOW_DEVICE | {"params": SLOW_DEVICE["params"] | {"exact": "all"}})
+    assert prediction.breakdowns[0].bottleneck == "unknown"
+    assert "one slow device" in list_causes(prediction)
