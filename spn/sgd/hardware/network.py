@@ -14,6 +14,7 @@ two hosts, which gives only the bandwidth.
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -33,7 +34,7 @@ MAX_REPORT_BYTES = 32 * 2**20
 MAX_DISAGREEMENT = 1.05  # between repetitions of a benchmark
 MIN_RANGE = 4  # ratio of the largest to the smallest transfers that is needed to show a latency
 FIT_ROUNDS = 30  # Each at least halves the error, which leaves a billionth.
-
+_COLOUR = re.compile(r"\x1b\[[\d;?]*[A-Za-z]")
 
 Origin = Literal["measured", "estimated", "given", "fitted", "assumed"]
 
@@ -162,6 +163,7 @@ def read_benchmark(path: str | Path) -> Level | None:
         text = decode_text(read_input(file), errors="replace")
     except OSError:
         return None  # the trace reader reports it
+    text = _COLOUR.sub("", text).replace("\r", "\n")  # as copied from a terminal
     if report := read_report(text):
         return _fit_report(report, file)
     try:

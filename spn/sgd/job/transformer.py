@@ -147,6 +147,12 @@ def read_transformer(path: Path) -> Transformer | None:
             return None
         text = decode_text(read_input(path))
         config = json.loads(text) if '"model_type"' in text or '"hidden_size"' in text else None
+    except json.JSONDecodeError as error:
+        # A log can print a configuration too, or consist of several objects.
+        if not re.match(r'\s*\{\s*"', text) or error.msg == "Extra data" or "traceEvents" in text:
+            return None
+        message = f"{path} is not valid JSON at line {error.lineno}: {error.msg}"
+        raise make_job_error(message, help="correct it, or save the configuration again") from None
     except (OSError, ValueError):
         return None  # The reader of traces reports this.
     if not isinstance(config, dict) or config.keys().isdisjoint({"model_type", "hidden_size"}):
@@ -166,7 +172,7 @@ def read_transformer(path: Path) -> Transformer | None:
 def _get(config: JsonObject, name: str, default: int | None = None) -> int:
     value = config.get(name) or default
     if not isinstance(value, int) or value < 0:
-        raise ValueError(f"it has no number {name}")
+        raise ValueError(f"it has no whole number {name}")
     return value
 
 

@@ -118,6 +118,7 @@ TESTS = {
     "csv of 2.2": "+0000:" + format_csv((1, "0.0,10.0", 9.4), rest=",-1,-1,0"),
     "json twice": 2 * json.dumps(make_report(9.4e9)),
     "json stream": "\n".join(map(json.dumps, EVENTS)),
+    "terminal": format_iperf2(*TOTALS, ("SUM", ALL, "\x1b[32m9.4\x1b[0m")).replace("\n", "\r"),
     "limit not reached": json.dumps(make_report(9.4e9, target_bitrate=5e9, num_streams=4)),
 }
 

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from spn.core.errors import DataError
 from spn.sgd.job.transformer import read_transformer
 
 GEMMA3 = {"hidden_size": 2560, "intermediate_size": 10240, "num_hidden_layers": 34}
@@ -30,3 +31,9 @@ def test_parameters_of_published_models(tmp_path, kind, keys, parameters):
     (tmp_path / "config.json").write_text(json.dumps({"model_type": kind, **keys}))
     shape = read_transformer(tmp_path)
     assert shape.is_understood and shape.parameters == pytest.approx(parameters, rel=0.003)
+
+
+def test_a_syntax_error_is_located(tmp_path):
+    (tmp_path / "config.json").write_text('{\n"model_type": "llama"\n"hidden_size": 64}')
+    with pytest.raises(DataError, match="not valid JSON at line 3"):
+        read_transformer(tmp_path)

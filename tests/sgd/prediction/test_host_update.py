@@ -23,7 +23,9 @@ def update_in_extension(rank):
     """DeepSpeed's CPU Adam leaves no operator, but copies and converts each part of its result."""
     for _ in range(5):
         rank.host += 298.99
-        rank.add("gpu_memcpy", "Memcpy HtoD", rank.host - 1, 0.9, 7)
+        link = {"correlation": len(rank.events)}
+        rank.add("cuda_runtime", "cudaMemcpyAsync", rank.host - 51, 0.01, **link)
+        rank.add("gpu_memcpy", "Memcpy HtoD", rank.host - 50, 49, 7, **link)
         rank.compute("aten::copy_", 0.5)
         rank.host += 1
 
