@@ -125,6 +125,7 @@ def parse_label(name: str) -> Label:
     """Interpret the name of a column, an operation or a value in a log."""
     # Before another unit, or in "(min/max)", it is a minimum.
     text = " ".join(split_words(re.sub(r"[\[(]min[\])]$", " minutes", name)))
+    text = text.replace("metrics per end to end", "metrics per step")  # torchtitan's time of a step
 
     def has(pattern: str) -> bool:
         return re.search(rf"\b(?:{pattern})\b", text) is not None

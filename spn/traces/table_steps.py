@@ -194,7 +194,7 @@ def _add_up(trace: Trace, own: Flags, main: Flags, names: list[str], warmup: int
         is_update = len(names) > 1 and (by_name(name) is Kind.UPDATE or name == "step")
         per_step = _distribute(rows, trace.step[own & trace.select(name)], marks)
         times[int(is_update)] += per_step
-        if len(names) > 1 and classify_part(name)[0] == "loading":
+        if len(names) > 1 and classify_part(name) == "loading":
             timers["loading"] = per_step + timers.get("loading", 0.0)
     numbers = np.append(trace.mark_number, -1)[marks]
     is_numbered = bool(numbers.min() >= 0 and (np.diff(numbers) > 0).all())
@@ -204,8 +204,11 @@ def _add_up(trace: Trace, own: Flags, main: Flags, names: list[str], warmup: int
     part = int(trace.part[own][0])
     compute, update = times[:, first:]
     timers = {kind: values[first:] for kind, values in timers.items()}
-    if len(names) == 1 and (logged := trace.parts[part].about.get("timers")) and len(compute):
-        timers = _select_timers(logged, trace.entry[own & main][first:], compute)
+    if len(names) == 1 and names != ["compute"] and len(compute):
+        about = trace.parts[part].about
+        if (factor := about.get("clock_factor", 1)) != 1:
+            compute = (factor * compute).astype(np.int64)
+        timers = _select_timers(about.get("timers", {}), trace.entry[own & main][first:], compute)
         update = timers.get("update", update).astype(np.int64)
         compute = compute - update
     return Run(rank, numbers[first:], compute, update, is_numbered, first, part, timers)
@@ -217,6 +220,8 @@ def _select_timers(logged: Mapping[str, Floats], entries: Ints, steps: Ints) -> 
     A step without a value gets the mean share. A timer that does not fit into what the others have
     left of the steps measures something else, such as work in the background.
     """
+    if not logged:
+        return {}
     rows = np.searchsorted(logged["entry"], entries).clip(max=len(logged["entry"]) - 1)
     left = MAX_TIMED_SHARE * steps
     timers = {}

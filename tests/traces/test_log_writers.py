@@ -1,5 +1,6 @@
 """Logs in the forms that their writers produce, with made-up numbers."""
 
+import json
 from datetime import datetime, timedelta
 
 import numpy as np
@@ -277,3 +278,31 @@ def test_prefixes_of_launchers(read, prefix):
     lines = ["world size: 8", *write_steps(0.3, 0.5)]
     job = read(["```text", *(prefix + line for line in lines), "```"])
     assert (job.devices, job.step_time) == (8, pytest.approx(0.5, rel=0.01))
+
+
+def receive(lines):
+    """Yield each line with the time at which Docker got it from a buffer."""
+    return ((f"2026-03-02T10:00:00.{i:05}0000Z", line) for i, line in enumerate(lines))
+
+
+FORMS = {
+    "pager": lambda lines: (f"^[[32m{line}^[[0m".replace("\r", "^M") for line in lines),
+    "joined": lambda lines: ["".join(lines).replace("\r", "^M").replace("step ", "\nstep ")],
+    "web page": lambda lines: (f"[32m{line}[0m".replace(" ", "\xa0") for line in lines),
+    "Kubernetes": lambda lines: (f"{time} stdout F {line}" for time, line in receive(lines)),
+    "Docker": lambda lines: (json.dumps({"log": f"{x}\n", "time": t}) for t, x in receive(lines)),
+}
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_saved_forms(read, form):
+    convert = FORMS[form]
+    assert read(convert(write_trainer((20,), True))).step_time == pytest.approx(2, rel=0.01)
+    assert read(convert(STEPS)).step_time == pytest.approx(0.6)
+    if form != "joined":
+        assert read(convert(write_steps(0.3, 0.5))).step_time == pytest.approx(0.5, rel=0.01)
+
+
+def test_bars_that_have_lost_their_carriage_returns(read):
+    text = "".join(write_trainer((20,), False)).replace("\r", "")
+    assert read([text]).step_time == pytest.approx(2, rel=0.01)

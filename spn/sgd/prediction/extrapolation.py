@@ -31,8 +31,9 @@ Bounds = dict[TrainingPlan, tuple[float, float]]
 def bound_plans(basis: Basis, outcomes: Mapping[TrainingPlan, Outcome], context: Context) -> Bounds:
     """Return the shortest and the longest step of each plan for which the causes disagree."""
     losses = basis.evidence.losses
+    waiting = {p: times for p in outcomes if (times := _bound_loader(basis, p, outcomes[p]))}
     if not losses:
-        return {}
+        return waiting
     beyond = [p for p in outcomes if losses[-1].is_significant and _is_beyond(basis, p)]
     known_shares = _find_known_shares(basis, {p: outcomes[p] for p in beyond}, context)
     bounds = {}
@@ -46,7 +47,23 @@ def bound_plans(basis: Basis, outcomes: Mapping[TrainingPlan, Outcome], context:
         times += _keep_turns(basis, plan, outcome)
         if times and all(time > 0 for time in times):  # A model may lack a computing time.
             bounds[plan] = min(times) / MARGIN, max(times) * MARGIN
+    for plan, ends in waiting.items():
+        bounds[plan] = min(ends + bounds.get(plan, ends)), max(ends + bounds.get(plan, ends))
     return bounds
+
+
+def _bound_loader(basis: Basis, plan: TrainingPlan, outcome: Outcome) -> tuple[float, float] | None:
+    """Return the range of a step if a larger logged run waits for its loader, which may be shared.
+
+    With fewer devices, that loader may keep up, unless it fails to with even fewer.
+    """
+    timers = basis.inputs.job.timers if basis.inputs.job else {}
+    larger = timers.get(min((n for n in timers if n >= plan.workers), default=0))
+    if not (larger and larger.wait) or plan.workers in timers or "loading" in basis.inputs.params:
+        return None
+    smaller = timers.get(max((n for n in timers if n < plan.workers), default=0))
+    shortest = smaller.step if smaller and smaller.wait else outcome.step_time * outcome.efficiency
+    return min(shortest, outcome.step_time), max(larger.step, outcome.step_time)
 
 
 def explain_bounds(
@@ -70,6 +87,12 @@ def explain_bounds(
 
 def _describe_doubt(basis: Basis, plan: TrainingPlan) -> str:
     """Say why the interval of a plan is wide, and which run would narrow it."""
+    timers = basis.inputs.job.timers if basis.inputs.job else {}
+    if any(run.wait and plan.workers < n for n, run in timers.items()):
+        return (
+            f"The interval of {plan.label} is wide because the data loader may keep up with fewer "
+            "devices. To narrow it, add the log of such a run."
+        )
     smallest = basis.evidence.losses[0].workers
     if plan.workers < smallest:
         cause = f"the runs do not show how much of a step with {smallest} workers is computation"

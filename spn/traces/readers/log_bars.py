@@ -44,7 +44,7 @@ def select_training(groups: Groups, facts: Facts) -> Groups:
             elif len(_list_starts(outer)) < len(starts):  # It runs in each step of the outer one.
                 others.add(outer_key)
     facts.pauses.sort()
-    remaining = bars.keys() - others or bars.keys()
+    remaining = bars.keys() - others or set(bars)
     training = {key for key in remaining if _shows_loss(bars[key], facts.losses)}
     training = training or remaining & interrupted or remaining
     return {key: lines for key, lines in groups.items() if key in training or key not in bars}
@@ -69,9 +69,10 @@ def read_keras_epochs(groups: Groups) -> Groups:
     it shows the training alone. If no epoch has such a bar, the lines get the field ``validated``.
     """
     result = dict(groups)
-    for key, epochs in groups.items():
-        if key[0].name != "Keras" or not any("val_" in line.text for line in epochs):
+    for key, own in groups.items():
+        if key[0].name != "Keras" or not any("val_" in line.text for line in own):
             continue
+        epochs = own if "val_" in own[-1].text else own[:-1]  # The last line may be cut off.
         bars = [k for k in groups if k[0].name.endswith("progress") and k[1:] == key[1:]]
         progress = [line for k in bars for line in result.pop(k)]
         ends = np.searchsorted([x.position for x in progress], [x.position for x in epochs])

@@ -37,10 +37,10 @@ class BatchSize:
 
     def update(self, text: str) -> None:
         """Take note of any batch size on a line."""
-        for match in _BATCH.finditer(text):
-            words = _WORDS_BEFORE.search(text[max(0, match.start() - 30) : match.start()].lower())
+        for size in _BATCH.finditer(text):
+            words = _WORDS_BEFORE.search(text[max(0, size.start() - 30) : size.start()].lower())
             prefix = words[0] if words else ""
-            samples = float(match[1].replace(",", ""))
+            samples = float(size[1].replace(",", ""))
             if not samples.is_integer() or re.search(r"micro|per[ _-]|eval|val|test", prefix):
                 continue
             if re.search(r"global|total|effective|train_$", prefix):

@@ -80,7 +80,7 @@ def _get_kind(match: re.Match[str]) -> str:
 def read_parts(series: Series, breakdowns: Sequence[PartLine]) -> Parts:
     """Return the timers on the lines of a series, and those of the breakdowns between them."""
     parts = _read_own_lines(series) | _assign_breakdowns(series.positions, breakdowns)
-    return _combine(parts, series.positions)
+    return combine_parts(parts, series.positions)
 
 
 def _read_own_lines(series: Series) -> dict[str, Floats]:
@@ -135,7 +135,7 @@ def _assign_breakdowns(positions: Ints, breakdowns: Sequence[PartLine]) -> dict[
     return parts
 
 
-def _combine(parts: Mapping[str, Floats], entries: Ints) -> Parts:
+def combine_parts(parts: Mapping[str, Floats], entries: Ints) -> Parts:
     """Count the gathering of parameters as communication, although it is timed with the update."""
     result = {kind: times for kind, times in parts.items() if (times >= 0).any()}
     if (gather := result.pop("gather", None)) is not None:
@@ -146,7 +146,7 @@ def _combine(parts: Mapping[str, Floats], entries: Ints) -> Parts:
     return {**result, "entry": entries} if result else {}
 
 
-def classify_part(name: str) -> tuple[str, str]:
-    """Return the part of a step that a column or an operation times and its unit, or two ""."""
+def classify_part(name: str) -> str:
+    """Return the part of a step that a column or an operation times, or ""."""
     match = _COLUMN.fullmatch(name.lower().strip())
-    return (_get_kind(match), match["unit"] or "") if match else ("", "")
+    return _get_kind(match) if match else ""

@@ -229,7 +229,7 @@ class Series:
     def _find_question(self) -> str:
         if "validated" in self.first.fields:
             return (
-                "each epoch's time includes its validation: give a log with verbose=1 or without "
+                "each epoch's time includes its validation: give a log with the progress bar or without "
                 'validation, or, if the validation is short, --pattern "{time}{unit}/step"'
             )
         if self.is_confirmed or self.timer.is_known_format:

@@ -140,9 +140,9 @@ def _find_mixture(statements: Sequence[Statement], steps: Ints, devices: int) ->
             if earlier.size != statement.size and not is_of_process:
                 return _name_both(earlier, statement)
         # A machine may have fewer devices than the run, but not more.
-        if "world" in largest and "world" not in own and "gpus" in own:
-            if own["gpus"].size > largest["world"].size:
-                return _name_both(largest["world"], own["gpus"])
+        world, gpus = largest.get("world"), own.get("gpus")
+        if world and gpus and "world" not in own and gpus.size > world.size:
+            return _name_both(world, gpus)
     return ""
 
 

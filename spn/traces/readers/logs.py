@@ -29,15 +29,14 @@ from spn.traces.readers.log_formats import (
 from spn.traces.readers.log_parts import PartLine, find_breakdown, read_parts
 from spn.traces.readers.log_series import PATTERN_HELP, Line, Series, choose_series
 from spn.traces.readers.log_sizes import describe_run
+from spn.traces.readers.log_text import clean_lines
 from spn.traces.records import MIXED_SIZES, NO_TIME, Kind, Layer, Origin, Trace
 from spn.traces.table import Marks, Table, finish
 from spn.traces.tables.columns import parse_unit
 from spn.traces.tables.roles import find_work_rates
 from spn.traces.tables.sheet import EXAMINED_ROWS
 
-_MAX_LINE_LENGTH: Final = 2000  # the rest of a line is ignored
 _KEYWORD: Final = re.compile(r"step|iter|time|batch|update|loss|/s|/it|persec|eta: ")
-_COLOUR: Final = re.compile(r"\x1b\[[\d;?]*[A-Za-z]|\x08+")
 _RANK: Final = compile_pattern(
     r"(?:\[(?:default|gpu ?)|\brank(?<!lora.rank)[ :=]*|^\[\d+,(?=\d+\]<)|^ *(?=\d+: (?:\D|\d{4}-)))(\d{1,6})\b"
 )
@@ -142,10 +141,9 @@ def _collect(lines: Iterable[str], pattern: re.Pattern[str] | None, unit: str = 
     """Group the lines by timer, rank and length of a bar, and note what else they state."""
     groups = defaultdict(list)
     facts = Facts()
-    breakdowns = []
+    breakdowns: list[PartLine] = []
     position = -1
-    for position, raw in enumerate(lines):
-        text = _COLOUR.sub("", raw[:_MAX_LINE_LENGTH]).rstrip()
+    for position, text in enumerate(clean_lines(lines)):
         lower = text.lower()
         facts.update(position, text, lower)
         breakdowns += find_breakdown(position, lower)

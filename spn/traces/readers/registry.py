@@ -15,6 +15,7 @@ from spn.traces.readers import (
     execution_graphs,
     jsontable,
     jsontrace,
+    log_text,
     logs,
     nsight,
     stepstats,
@@ -150,6 +151,8 @@ def read_each(files: Sequence[Path], options: Options) -> list[list[Trace]]:
 
 def find_reader(head: bytes) -> Reader | None:
     """Return the first reader that recognises the start of a file."""
+    if log_text.resembles_json(head):
+        return LOG
     return next((reader for reader in READERS if reader.recognises(head)), None)
 
 

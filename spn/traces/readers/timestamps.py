@@ -12,7 +12,6 @@ import numpy as np
 
 from spn.core.arrays import Flags, Floats
 from spn.traces.statistics import CLOCK_TOLERANCE
-from spn.traces.tables.sheet import Report
 
 MIN_SPAN = 10  # seconds, over which timestamps in whole seconds are accurate to 10 %
 CLOCK_WINS = "step time taken from the clock"
@@ -21,6 +20,9 @@ CONTRADICTED = "step time that disagrees with the timestamps"
 MIN_PAUSE_SPACING = 10  # steps; delays that recur sooner, as those of a data loader, are no pauses
 MAX_BACKWARD_SHARE = 0.1  # of the intervals; a time that falls more often is a forecast
 MIN_STEADY_SHARE = 0.1  # of the elapsed time that is outside long gaps, unless output is buffered
+MAX_FLUSH = 1  # second in which buffered output is written
+# Docker and Kubernetes stamp a line when it reaches them.
+_RECEIVED = re.compile(r"\d\.\d{9}(?:Z|[+-]\d\d:\d\d) ")
 _FORECAST = re.compile(r"(?i)(?:\beta|finish|complet|\bend)[a-z_ ]{0,20}\W{1,3}$")
 _DATE_AND_TIME = re.compile(r"\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d(?:[.,]\d+)?")
 _TIME_OF_DAY = re.compile(
@@ -35,6 +37,9 @@ _UNIX_TIME = re.compile(r"(?:^\W?|\b(?:ts|timestamp)\W{1,3})(1\d{9})\.?((?<=\.)\
 def read_timestamp(text: str) -> float:
     """Return the date, Unix time or time of day in a line or cell, in seconds, or else NaN."""
     if stamp := _DATE_AND_TIME.search(text):
+        received = _RECEIVED.match(text, max(0, stamp.end() - 11))
+        if received and not math.isnan(own := read_timestamp(text[received.end() :])):
+            return own
         if _FORECAST.search(text, endpos=stamp.start()):
             return read_timestamp(text[: stamp.start()])
         with suppress(ValueError):
@@ -115,7 +120,7 @@ def compare_with_clock(
         return ClockCheck(is_confirmed=bool(elapsed > MIN_SPAN and error < 0.1 * stated))
     # A pause explains only a slower clock. Buffered lines get their timestamps in bursts.
     may_be_pause = elapsed > stated and (steady.sum() < 2 or paused[steady].any())
-    is_buffered = elapsed < MIN_STEADY_SHARE * min(total, stated)
+    is_buffered = elapsed < MIN_STEADY_SHARE * min(total, stated) or total < min(MAX_FLUSH, stated)
     if may_be_pause or is_buffered or elapsed <= 2 * rounding:
         return ClockCheck()
     steps = gaps[steady].sum()
@@ -152,12 +157,3 @@ def _estimate_sampling_error(seconds: Floats, gaps: Floats) -> float:
     # The median difference of two normal values is 0.95 standard deviations.
     deviation = np.median(abs(np.diff(np.log(seconds)))) / 0.95
     return float(deviation * math.sqrt(max(0.0, 1 / len(seconds) - 1 / gaps.sum())))
-
-
-def check_timestamps(seconds: Floats, gaps: Floats, clock: Floats, report: Report) -> bool:
-    """Return whether timestamps confirm step times, and report it if they contradict them."""
-    paused = np.zeros(len(seconds), dtype=bool)
-    check = compare_with_clock(seconds, gaps, clock, paused, find_resolution(clock))
-    if check.seconds is not None:
-        report(CONTRADICTED, str(check))
-    return check.is_confirmed

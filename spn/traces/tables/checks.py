@@ -12,8 +12,13 @@ from spn.core.arrays import Floats
 from spn.core.grouping import group_pairs
 from spn.core.shell import quote
 from spn.traces.errors import advise_option, make_meaning_error
-from spn.traces.labels import parse_label
-from spn.traces.readers.timestamps import check_timestamps, read_timestamp
+from spn.traces.labels import is_step_time, parse_label
+from spn.traces.readers.timestamps import (
+    CONTRADICTED,
+    compare_with_clock,
+    find_resolution,
+    read_timestamp,
+)
 from spn.traces.records import CENSORING_IGNORED, POOLED_GROUPS
 from spn.traces.tables.columns import Column
 from spn.traces.tables.notation import Content
@@ -56,9 +61,10 @@ def check_counts(sample: Sample, times: tuple[Column, ...], roles: Roles | None)
             )
 
 
-def check_rows(sample: Sample, duration: Column, roles: Roles, seconds: Floats) -> None:
+def check_rows(sample: Sample, duration: Column, roles: Roles, seconds: Floats) -> float:
     """Report unequal or censored rows, given the seconds in each row of the sample.
 
+    Returns the factor by which the table's clock corrects the rows as times of whole steps, or 1.
     Raises DataError (E0806) if a row may stand for several steps, unless the user named the column.
     """
     sheet = sample.sheet
@@ -71,15 +77,18 @@ def check_rows(sample: Sample, duration: Column, roles: Roles, seconds: Floats) 
             del labels[column]
     doubt = _find_summary(sample, duration, roles)
     operations = set(sample.texts[roles.operation]) if roles.operation else set()
+    factor = 1.0
     if not (doubt or len(seconds) < 2 or roles.bytes or len(operations) > 1):
         report_groups(labels, seconds, roles.rank, sheet.report)
-        doubt = _check_steps(sample, duration, roles.step, seconds) if roles.step else ""
+        if roles.step:
+            doubt, factor = _check_steps(sample, duration, roles.step, seconds)
     if doubt and "column" not in sheet.options:
         message = f"a row of {sheet.path} may not be one duration: {doubt}"
         help = f"give one duration per row, or confirm that with --column {quote(duration.text)}"
         raise make_meaning_error(message, help=help)
     if doubt:
         sheet.report("each row is read as one duration", doubt)
+    return factor
 
 
 def _find_summary(sample: Sample, duration: Column, roles: Roles) -> str:
@@ -105,22 +114,35 @@ def is_weight(column: Column) -> bool:
     return _WEIGHT.fullmatch(column.text) is not None
 
 
-def _check_steps(sample: Sample, duration: Column, step: Column, seconds: Floats) -> str:
-    """Compare the durations with the step numbers. Return why a row may be several steps, or ""."""
+def _check_steps(
+    sample: Sample, duration: Column, step: Column, seconds: Floats
+) -> tuple[str, float]:
+    """Compare the durations with the step numbers and the clock.
+
+    Returns why a row may be several steps, or "", and the factor by which the clock corrects it.
+    """
     report = sample.sheet.report
     own = np.isfinite(seconds) & sample.first_rank
     if own.sum() <= MIN_GROUP:
-        return ""
+        return "", 1.0
     gaps = np.diff(sample.read_numbers(step)[own], prepend=math.nan)
-    is_confirmed = check_timestamps(seconds[own], gaps, _read_clock(sample)[own], report)
+    times = _read_clock(sample)[own]
+    paused = np.zeros(len(gaps), dtype=bool)
+    clock = compare_with_clock(seconds[own], gaps, times, paused, find_resolution(times))
+    factor = 1.0
+    if clock.seconds is not None:
+        # A column that the user names stands, and so does that of a phase.
+        clock_wins = "column" not in sample.sheet.options and is_step_time(duration.base)
+        factor = clock.elapsed / clock.stated if clock_wins else 1.0
+        report(CONTRADICTED, f"{clock}, which a prediction uses" if clock_wins else str(clock))
     if 3 * (gaps == 0).sum() > len(gaps):
         report("several rows per step", "name them in a column op or rank")
     elif (gap := np.median(gaps[1:])) > 1:
         spacing = f"rows are {gap:g} steps apart"
-        if not (is_confirmed or parse_label(duration.text).is_per_step):
-            return spacing
+        if not (clock.is_confirmed or parse_label(duration.text).is_per_step):
+            return spacing, factor
         report("step time logged only every few steps", spacing)
-    return ""
+    return "", factor
 
 
 def _read_clock(sample: Sample) -> Floats:

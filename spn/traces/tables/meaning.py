@@ -18,7 +18,8 @@ from spn.core.formatting import shorten
 from spn.core.immutable import immutable
 from spn.core.shell import quote
 from spn.traces.errors import advise_option, make_meaning_error
-from spn.traces.labels import Role, is_index, parse_label, split_words
+from spn.traces.labels import Role, is_index, is_step_time, parse_label, split_words
+from spn.traces.readers.log_parts import classify_part
 from spn.traces.tables.columns import (
     END,
     RATE,
@@ -102,6 +103,7 @@ def _guess(sample: Sample) -> Meaning:
     spans = [c for c in spans if not sample.is_clock(c)] or spans
     if len(spans) > 1 and _are_phases(sample, spans):
         return Meaning(Reading.CELLS, tuple(spans))
+    spans = _find_whole_step(sample, spans) or spans
     if not spans:
         spans = [c for c in values if RATE.search(c.text)]
     if not spans:
@@ -146,6 +148,25 @@ def _are_phases(sample: Sample, columns: Sequence[Column]) -> bool:
         and has_steps
         and not has_operation_column(sample.header)
     )
+
+
+def _find_whole_step(sample: Sample, columns: Sequence[Column]) -> list[Column]:
+    """Return the column of numbered steps, if all others time shorter parts of those steps."""
+    parts = [
+        c
+        for c in columns
+        if classify_part(c.base) or _PHASE.fullmatch(" ".join(split_words(c.base))) or "%" in c.text
+    ]
+    whole = [c for c in columns if c not in parts]
+    if not (sample.counters and len(whole) == 1 and parse_label(whole[0].text).is_per_step):
+        return []
+
+    def add_up(column: Column) -> float:
+        return float(np.nansum(sample.read_numbers(column))) * (column.scale or 1e9)
+
+    # Beside a longer forward pass, "step" is that of the optimizer.
+    is_longest = all(add_up(c) < add_up(whole[0]) for c in parts if "%" not in c.text)
+    return whole if is_longest and is_step_time(whole[0].base) else []
 
 
 def _interpret(sample: Sample, column: Column, *, is_named: bool) -> Meaning:

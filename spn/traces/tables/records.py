@@ -14,10 +14,12 @@ from spn.core.grouping import index_items
 from spn.traces.arrivals import describe_change, find_hourly_rates
 from spn.traces.classify import by_name, find_pattern
 from spn.traces.errors import advise_option, make_meaning_error
+from spn.traces.labels import UNITS, Role, parse_label
 from spn.traces.ranks import Position
+from spn.traces.readers.log_parts import Parts, classify_part, combine_parts
 from spn.traces.records import CHANGING_RATE, NO_TIME, ZERO_DURATION, Kind, Layer, Origin, Trace
 from spn.traces.table import Table
-from spn.traces.tables.cells import Series, parse_integers, parse_numbers
+from spn.traces.tables.cells import Series, find_mark, parse_floats, parse_integers, parse_numbers
 from spn.traces.tables.checks import TRUE, check_counts, check_rows
 from spn.traces.tables.columns import Column, find_column
 from spn.traces.tables.meaning import Meaning, Reading, find_meaning
@@ -44,12 +46,14 @@ def build_trace(sheet: Sheet, table: Table, format_: str, digest: Callable[[], s
     if meaning.reading is Reading.CELLS:
         check_counts(sample, meaning.columns, roles)
     used = [*meaning.columns, *roles.list_columns(), *filter(None, (counts, censored))]
-    loaded = load_columns(sample.sheet, used)
+    timers = _find_timers(sample, meaning)
+    loaded = load_columns(sample.sheet, [*used, *timers])
     times = read_times(sample, meaning, roles, loaded)
     about = _describe(sample, meaning, roles, times)
     if counts:
         times = _repeat_rows(times, meaning, loaded[counts])
     rows = np.repeat(times.rows, times.durations.shape[1])
+    about["timers"] = _read_timers(timers, loaded, rows)
     if censored:
         about["censored"] = _parse_flags(loaded[censored])[rows]
     ranks, about["positions"] = _read_ranks(roles, loaded, len(loaded[used[0]].texts))
@@ -67,19 +71,44 @@ def _find_option(sample: Sample, option: str) -> Column | None:
     return find_column(sample.header, name, sample.sheet.path)
 
 
+def _find_timers(sample: Sample, meaning: Meaning) -> dict[Column, tuple[str, int]]:
+    """Return the part of a step that each further column times, and its nanoseconds per unit."""
+    if len(meaning.columns) > 1 and meaning.reading is not Reading.DIFFERENCE:
+        return {}
+    # A column without a unit has that of the option, as the step time then does.
+    default = UNITS.get(sample.sheet.options.get("unit", ""))
+    timers = {}
+    for column in sample.header:
+        has_time = column.scale or parse_label(column.text).role is Role.TIME
+        kind, scale = classify_part(column.base), column.scale or default
+        if kind and scale and has_time and column not in meaning.columns:
+            timers[column] = kind, scale
+    return timers
+
+
+def _read_timers(timers: dict[Column, tuple[str, int]], loaded: Loaded, rows: Ints) -> Parts:
+    parts = {
+        kind: parse_floats(loaded[column].texts, find_mark(loaded[column]))[rows] * scale / 1e9
+        for column, (kind, scale) in timers.items()
+    }
+    return combine_parts(parts, np.arange(len(rows))) if parts else {}
+
+
 def _describe(sample: Sample, meaning: Meaning, roles: Roles, times: Times) -> dict[str, Any]:
     """Check the rows, and return the metadata of the trace."""
     report = sample.sheet.report
+    clock_factor = 1.0
     if meaning.reading in (Reading.CELLS, Reading.DIFFERENCE):
         first = times.durations[: len(sample.sheet.sample)]
         seconds = np.where(first == NO_TIME, np.nan, first / 1e9).sum(axis=1)
-        check_rows(sample, meaning.columns[0], roles, seconds)
+        clock_factor = check_rows(sample, meaning.columns[0], roles, seconds)
     workers = sample.count_workers()
     about = {
         "workers": workers or 1,
         "states_size": workers is not None,
         "matched": str(meaning),
         "is_named": "column" in sample.sheet.options,
+        "clock_factor": clock_factor,
         "rates": find_work_rates({column.text: texts for column, texts in sample.texts.items()}),
     }
     event = sample.find_named("event", "action") if meaning.reading is Reading.ARRIVALS else None

@@ -53,6 +53,32 @@ def test_running_means_replace_untypical_steps(tmp_path):
     assert (timers.step, timers.loading) == pytest.approx((0.8, 0.5))
 
 
+@pytest.mark.parametrize(
+    ("header", "row"),
+    [
+        ("step,step_time_s,data_time_s,optimizer_ms", "0.8,0.5,50"),
+        ("step,time_metrics/end_to_end(s),time_metrics/data_loading(s),time_metrics/data_loading(%),optimizer (ms)", "0.8,0.5,62.5,50"),
+    ],
+)  # fmt: skip
+def test_timers_of_a_table(tmp_path, header, row):
+    rows = "".join(f"{i},{row},8\n" for i in range(30))
+    (path := tmp_path / "steps.csv").write_text(f"{header},world_size\n{rows}")
+    timers = spn.read_profile(path).timers[8]
+    assert (timers.step, timers.loading, timers.update) == pytest.approx((0.8, 0.5, 0.05))
+
+
+@pytest.mark.parametrize(
+    ("stated", "column", "seconds"), [(0.3, None, 0.5), (0.5, None, 0.5), (0.3, "step_time_s", 0.3)]
+)
+def test_clock_of_a_table(tmp_path, stated, column, seconds):
+    rows = "".join(f"{1_772_000_000 + 0.5 * i + 60 * (i // 50)},{i},{stated}\n" for i in range(200))
+    (path := tmp_path / "steps.csv").write_text(f"timestamp,step,step_time_s\n{rows}")
+    job = spn.read_profile(path, column=column)
+    assert job.step_time == pytest.approx(seconds)
+    assert ("timestamps" in str(job.warnings)) == (stated != 0.5)
+    assert spn.read_trace(path).duration_ns.mean() == pytest.approx(1e9 * stated)
+
+
 def write_timed(folder, workers, **seconds):
     """Write 30 steps, each with the given parts and with 0.3 s of computation."""
     noise = np.random.default_rng(1).normal(1, 0.002, 30)
@@ -84,6 +110,14 @@ def test_loader_that_limits_the_larger_run(tmp_path):
     assert breakdown.bottleneck == "data loader"
     assert breakdown.parts["data loader"] == pytest.approx(0.5, rel=0.03)
     assert get_input(prediction, "scaling_loss") < 0.02
+
+
+@pytest.mark.heavy
+def test_loader_may_keep_up_with_fewer_devices(tmp_path):
+    prediction = predict(write_timed(tmp_path, 8, data=0.5), [2, 8], explain=False)
+    fewer, logged = (row.measures["step_time"] for row in prediction.rows)
+    assert fewer.low <= 0.3 and fewer.high >= 0.8
+    assert logged.low > 0.7
 
 
 @pytest.mark.heavy
