@@ -194,6 +194,16 @@ def test_unknown_steps_between_lines(read):
     assert read(lines, pattern="{time} {unit}/step").step_time == pytest.approx(0.5)
 
 
+def test_step_time_that_leaves_out_the_data(read):
+    job = read(f"{stamp(0.8 * i)} step {i} step_time 0.3s data_time 0.5s" for i in range(60))
+    assert (job.step_time, job.timers[1].loading) == pytest.approx((0.8, 0.5))
+
+
+def test_warm_up_in_timestamps_of_whole_seconds(read):
+    job = read(f"{stamp(2 * i + 90 * (i > 0), 0)} step: {i} loss: 2.1" for i in range(60))
+    assert job.step_time == pytest.approx(2)
+
+
 def test_named_timer_stands(read):
     job = read(write_steps(0.3, 0.5), column="step_time")
     assert job.step_time == pytest.approx(0.3, rel=0.01)
@@ -264,6 +274,7 @@ def test_two_sizes_are_refused(read, first, second, sizes):
 def test_two_sizes_before_the_first_step(read):
     with pytest.raises(spn.DataError, match=r"line 1 states 8 .* line 2 states 16"):
         read(["world size: 8", "world size: 16", *STEPS])
+    assert read(["world size: 8", "world size: 16", *STEPS], layout="data=16").devices == 16
 
 
 @pytest.mark.parametrize("line", ["n_gpu: 1", "NCCL INFO comm 0x5 rank 0 nranks 2", "gpus=8"])

@@ -69,7 +69,9 @@ def is_smoothed(times: Floats) -> bool:
     half is left out, because a running mean still fluctuates there.
     """
     later = times[len(times) // 2 :]
-    return len(later) >= MIN_SMOOTHED_STEPS and bool(np.mean(np.diff(later) ** 2) < later.var() / 2)
+    if len(later) < MIN_SMOOTHED_STEPS or not np.ptp(later):
+        return False
+    return bool(np.mean(np.diff(later) ** 2) < later.var() / 2)
 
 
 def find_slow_steps(totals: Floats) -> Flags:

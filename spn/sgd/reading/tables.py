@@ -93,8 +93,11 @@ def _separate_runs(
     """
     if table.is_local:
         return table, {}
-    if mixed := next((p for p in trace.problems if p.what == MIXED_SIZES), None):
+    mixed = next((p for p in trace.problems if p.what == MIXED_SIZES), None)
+    is_one_run = all(part.about.get("is_one_run") for part in trace.parts)
+    if mixed and not (is_one_run and has_layout):
         help = "give each run in a file of its own, or give a table of the runs to --measured"
+        help = "give the size of the logged steps as --layout data=N" if is_one_run else help
         raise make_job_error(
             f"{trace.path} mixes runs of different sizes: {mixed.example}", help=help
         )

@@ -15,7 +15,7 @@ from spn.traces.labels import UNITS
 from spn.traces.readers.log_fields import UNIT
 from spn.traces.readers.log_formats import DURATIONS, NUMBER, parse_number
 from spn.traces.readers.log_series import Series
-from spn.traces.statistics import differentiate_total, is_running_total
+from spn.traces.statistics import TIMER_TOLERANCE, differentiate_total, is_running_total
 
 # By "loading", "update" and "communication", the seconds in each record's step, with NaN where they
 # were not logged. "entry" has the position of each record in its file.
@@ -115,8 +115,10 @@ def _convert_to_steps(series: Series, kind: str, values: Floats, means: Floats) 
     if "interval" in series.first.fields:
         return values / np.where(series.gaps > 0, series.gaps, math.nan)
     is_time = bool(series.first.fields.keys() & DURATIONS)
-    if is_replaced and is_time and clock.stated > 1.9 * clock.elapsed:
-        return values * clock.elapsed / clock.stated  # The line has sums, or another unit.
+    ratio = clock.stated / clock.elapsed
+    factors = [series.gap, 1e3] if series.gap > 1 else [1e3]
+    if is_replaced and is_time and np.isclose(ratio, factors, rtol=TIMER_TOLERANCE).any():
+        return values / ratio  # The line has sums of several steps, or milliseconds.
     return values * (series.passes if kind == "loading" else 1)
 
 

@@ -31,6 +31,7 @@ from spn.traces.statistics import (
     is_running_total,
 )
 from spn.traces.tables.columns import MAX_TIME_NS
+from spn.traces.steps import count_warmup
 
 PATTERN_HELP = 'give a --pattern such as "step {step} took {time}{unit}"'
 MAX_LISTED = 8
@@ -217,7 +218,13 @@ class Series:
         if not known.any() or (clock % 1).any() or np.median(seconds[known]) * self.gap >= MIN_SPAN:
             return seconds
         self._report("timestamps in whole seconds, so all steps are given their mean")
-        return np.where(known & (np.ptp(clock) >= MIN_SPAN), seconds[known].mean(), math.nan)
+        rows = np.flatnonzero(known & (np.ptp(clock) >= MIN_SPAN))
+        # The warm-up keeps its times, so that it can still be recognised.
+        steady = rows[count_warmup((1e9 * seconds[rows]).astype(np.int64)) :]
+        times = np.full(len(seconds), math.nan)
+        times[rows] = seconds[rows]
+        times[steady] = seconds[steady].mean() if len(steady) else math.nan
+        return times
 
     def _drop_pauses(self, seconds: Floats) -> Floats:
         """Leave out the times that are prolonged by a pause that the log mentions."""
@@ -299,6 +306,8 @@ def _select_plausible(readings: Sequence[Series]) -> list[Series]:
     parts = [s for s in readings if not (s.timer.label.is_whole or s.is_confirmed)]
 
     def is_whole(series: Series) -> bool:
+        if series.is_overruled and series not in parts:  # The clock shows the whole step.
+            return True
         # In "fwd 60 ms | bwd 120 ms | step 5 ms", the step is that of the optimizer.
         return series not in parts and all(
             part.median < series.median or part.agrees(series) or part.question

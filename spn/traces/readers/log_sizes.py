@@ -84,6 +84,7 @@ def describe_run(
     `steps` has the positions of the lines with step times. The description has the ``workers``, the
     ``devices_per_worker``, and the ``ranks`` that wrote a line. ``states_size`` is false if only the
     ranks show the devices, and ``states_total`` also if the log may give only those of its machine.
+    ``is_one_run`` is false if the size changes after the first step.
     """
     ranks = {*timed_ranks, *(s.size for s in statements if s.kind == "rank")}
     statements = [s for s in statements if s.kind != "rank"]
@@ -102,7 +103,9 @@ def describe_run(
         "states_size": states_size or sizes.get("group", 1) > 1,
         "states_total": states_total,
     }
-    return run, _find_mixture(statements, steps, devices)
+    pair = _find_conflict(statements, steps, devices)
+    run["is_one_run"] = not pair or max(pair).position < steps[0]
+    return run, _name_both(*pair) if pair else ""
 
 
 def _take_largest(statements: Sequence[Statement]) -> dict[str, int]:
@@ -115,8 +118,8 @@ def _count_devices(sizes: dict[str, int]) -> int:
     return max(sizes.get("nodes", 1) * per_node, *counts)
 
 
-def _find_mixture(statements: Sequence[Statement], steps: Ints, devices: int) -> str:
-    """Name two statements that cannot be of one run.
+def _find_conflict(statements: Sequence[Statement], steps: Ints, devices: int) -> list[Statement]:
+    """Return two statements that cannot be of one run, or none.
 
     A *banner* is the text between two step lines. Within one, a default of 1 or the size of a
     data-parallel group may stand beside the size of the run, even in the same words.
@@ -130,7 +133,7 @@ def _find_mixture(statements: Sequence[Statement], steps: Ints, devices: int) ->
         worlds = {s[1:]: s for s in reversed(banner) if s.kind == "world" and s.size > 1}
         for a, b in combinations(worlds.values(), 2):
             if a.wording == b.wording and max(a.size, b.size) != devices * min(a.size, b.size):
-                return _name_both(a, b)
+                return [a, b]
         own = {s.kind: s for s in sorted(banner, key=lambda s: (s.size, -s.position))}
         for kind, statement in own.items():
             earlier = largest.setdefault(kind, statement)
@@ -138,12 +141,12 @@ def _find_mixture(statements: Sequence[Statement], steps: Ints, devices: int) ->
                 statement.wording.startswith("nranks") or 1 in (earlier.size, statement.size)
             )
             if earlier.size != statement.size and not is_of_process:
-                return _name_both(earlier, statement)
+                return [earlier, statement]
         # A machine may have fewer devices than the run, but not more.
         world, gpus = largest.get("world"), own.get("gpus")
         if world and gpus and "world" not in own and gpus.size > world.size:
-            return _name_both(world, gpus)
-    return ""
+            return [world, gpus]
+    return []
 
 
 def _name_both(*statements: Statement) -> str:

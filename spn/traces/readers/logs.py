@@ -38,7 +38,7 @@ from spn.traces.tables.sheet import EXAMINED_ROWS
 
 _KEYWORD: Final = re.compile(r"step|iter|time|batch|update|loss|/s|/it|persec|eta: ")
 _RANK: Final = compile_pattern(
-    r"(?:\[(?:default|gpu ?)|\brank(?<!lora.rank)[ :=]*|^\[\d+,(?=\d+\]<)|^ *(?=\d+: (?:\D|\d{4}-)))(\d{1,6})\b"
+    r"(?:\[(?:default|gpu ?)|\brank(?<!lora.rank)[ :=]*|^\[\d+,(?=\d+\]<)|^ *(?=\d+: (?:\D|\d{4}-|\d\d[:/])))(\d{1,6})\b"
 )
 # A rate can follow its name, as in "tok/sec: 524,131", or precede it, as in "5.2e5 tokens/s".
 _NUMBER = r"(?P<value>\d[\d,.]*(?:e[+-]?\d+)?[kM]?)"

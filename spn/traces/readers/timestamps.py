@@ -121,7 +121,8 @@ def compare_with_clock(
     # A pause explains only a slower clock. Buffered lines get their timestamps in bursts.
     may_be_pause = elapsed > stated and (steady.sum() < 2 or paused[steady].any())
     is_buffered = elapsed < MIN_STEADY_SHARE * min(total, stated) or total < min(MAX_FLUSH, stated)
-    if may_be_pause or is_buffered or elapsed <= 2 * rounding:
+    is_vague = elapsed <= 2 * rounding and not 0 < 4 * elapsed < stated - 4 * rounding
+    if may_be_pause or is_buffered or is_vague:
         return ClockCheck()
     steps = gaps[steady].sum()
     is_precise = np.median(intervals[steady]) >= MIN_SPAN * resolution
