@@ -84,11 +84,11 @@ def write_schedule(rates: Mapping[int, float]) -> Iterator[str]:
     """Yield the lines of a model with these arrivals, like those of the recipe Schedule."""
     values = [number(rate, 3).replace(",", "") for rate in rates.values()]
     last = len(values) - 1
-    yield f"param per_hour[h in 0..{last}] : number = [  # from {next(iter(rates))}:00"
+    yield f"param per_hour[k in 0..{last}] : number = [  // from {next(iter(rates))}:00"
     for start in range(0, len(values), _PER_LINE):
         is_last = start + _PER_LINE > last
         yield f"  {', '.join(values[start : start + _PER_LINE])}{']' if is_last else ','}"
-    yield f"place hour[h in 0..{last}] = if(h == 0, 1, 0)"
+    yield f"place hour[k in 0..{last}] = if(k == 0, 1, 0)"
     yield "place waiting"
     yield f"for k in 0..{last} {{"
     yield f"  timed tick[k] : hour[k] -> hour[(k + 1) mod {last + 1}] ~ det(1 h)"

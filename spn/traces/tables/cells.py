@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 import re
+import unicodedata
 from collections.abc import Iterable, Sequence
 from decimal import Decimal
 
@@ -175,7 +176,7 @@ class _DurationReader:
         text = self.series.texts[row]
         if text in self.known:
             return self.known[text]
-        exact = self._parse(row, text)
+        exact = self._parse(row, unicodedata.normalize("NFKC", text))  # as of full-width digits
         if not exact.is_finite():
             return NO_TIME
         if abs(exact) >= MAX_TIME_NS:

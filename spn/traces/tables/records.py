@@ -39,6 +39,10 @@ def build_trace(sheet: Sheet, table: Table, format_: str, digest: Callable[[], s
 
     Raises DataError if the table can be read in several ways (E0806) or a cell is invalid (E0807).
     """
+    if not sheet.sample:
+        raise make_error(
+            DataError, "E0803", f"{sheet.path} holds no durations: it has no rows of data"
+        )
     sample = Sample(select_rows(sheet))
     meaning = find_meaning(sample)
     roles = find_roles(sample, meaning.columns)

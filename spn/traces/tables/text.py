@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import csv
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain, islice
 
@@ -40,7 +40,8 @@ def recognises(head: bytes) -> bool:
     regular = sum(len(cells) == len(titles) and any(map(is_value, cells)) for cells in body)
     is_known = any(is_known_column(title) and _is_name(title) for title in titles)
     has_numbers = any(map(is_number, " ".join(titles).split()))
-    if position == 0 and is_known and all(map(_is_name, titles)) and not has_numbers:
+    is_header = is_known or (len(titles) > 1 and not body)
+    if position == 0 and is_header and all(map(_is_name, titles)) and not has_numbers:
         return True
     return 2 * regular > len(body) and (is_known or all(map(_is_name, titles)) or regular >= 10)
 
@@ -125,10 +126,11 @@ class _Splitter:
         """Yield the rows that are not empty, each with the number of its first line."""
         separator = self.separator
         numbered = enumerate(lines, 1)
+        split_quoted = _make_quote_reader(numbered, separator, self.path)
         commas = 0  # in the latest row
         for number, raw in numbered:
             line = raw
-            if not raw[:1].isalnum() or raw.startswith("sep="):
+            if not (raw[:1].isalnum() or raw[:1] == '"') or raw.startswith("sep="):
                 line = raw.lstrip("\ufeff")  # Each of several joined files may have this mark.
                 if number == self.header_line:
                     line = re.sub(r"^\s*#\s+(?!of )", "", line)
@@ -143,7 +145,7 @@ class _Splitter:
             if separator == _BLANKS:
                 cells = re.split(r"(?<!\d-\d\d)\s+|\s+(?!\d\d?:\d\d)", line.strip())
             elif '"' in line:
-                cells = self._split_quoted(line, number, (rest for _, rest in numbered))
+                cells = split_quoted(number, line)
             else:
                 cells = line.split(separator)
             if separator == "|":  # Markdown has borders and emphasis.
@@ -155,20 +157,32 @@ class _Splitter:
                 commas = len(cells) - 1
                 yield number, cells
 
-    def _split_quoted(self, line: str, number: int, rest: Iterator[str]) -> list[str]:
-        def feed() -> Iterator[str]:
-            yield f"{line}\n"
-            for following in rest:  # only while a quote is open
-                yield f"{following}\n"
-            raise csv.Error("the file ends")
 
-        delimiter = "\x1f" if self.separator == _WHOLE_LINE else self.separator
+def _make_quote_reader(
+    rest: Iterator[tuple[int, str]], separator: str, path: str
+) -> Callable[[int, str], list[str]]:
+    """Return a function that splits a line with quotes, and takes further lines while one is open."""
+    pending: list[str] = []
+
+    def feed() -> str:
+        line = pending.pop() if pending else next(rest, (0, None))[1]
+        if line is None:
+            raise csv.Error
+        return f"{line}\n"
+
+    delimiter = "\x1f" if separator in (_WHOLE_LINE, _BLANKS) else separator
+    reader = csv.reader(iter(feed, None), delimiter=delimiter, skipinitialspace=True)
+
+    def split(number: int, line: str) -> list[str]:
+        pending.append(line)
         try:
-            return next(csv.reader(feed(), delimiter=delimiter, skipinitialspace=True))
+            return next(reader)
         except csv.Error:
-            message = f"{self.path}, line {number}: a double quote is not closed"
+            message = f"{path}, line {number}: a double quote is not closed"
             help = 'close it, or write a quote within a quoted cell as ""'
             raise make_error(DataError, "E0807", message, help=help) from None
+
+    return split
 
 
 def _are_aligned(rows: Sequence[Sequence[str]]) -> bool:
