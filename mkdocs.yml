@@ -78,6 +78,7 @@ nav:
       - how-to/solve.md
       - how-to/compare.md
       - how-to/size.md
+      - how-to/tickets.md
       - how-to/prove.md
       - how-to/traces.md
       - how-to/clusters.md
@@ -100,6 +101,7 @@ nav:
       - reference/prediction.md
       - reference/gallery.md
       - reference/traces.md
+      - reference/tables.md
       - reference/formats.md
       - Errors and warnings:
           - reference/errors/index.md

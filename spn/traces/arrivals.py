@@ -76,7 +76,7 @@ def describe_change(rates: Mapping[int, float]) -> str:
     low, high = min(rates, key=rates.__getitem__), max(rates, key=rates.__getitem__)
     return (
         f"from {number(rates[low], 3)}/h at {low}:00 to {number(rates[high], 3)}/h at {high}:00, so "
-        "a single distribution understates the queues: use the schedule that `spn fit` prints"
+        "a single distribution understates the queues"
     )
 
 
@@ -88,11 +88,7 @@ def write_schedule(rates: Mapping[int, float]) -> Iterator[str]:
     for start in range(0, len(values), _PER_LINE):
         is_last = start + _PER_LINE > last
         yield f"  {', '.join(values[start : start + _PER_LINE])}{']' if is_last else ','}"
-    yield f"place hour[k in 0..{last}] = if(k == 0, 1, 0)"
+    yield f"place now[k in 0..{last}] = if(k == 0, 1, 0)"
     yield "place waiting"
-    yield f"for k in 0..{last} {{"
-    yield f"  timed tick[k] : hour[k] -> hour[(k + 1) mod {last + 1}] ~ det(1 h)"
-    yield "  if per_hour[k] > 0 {"
-    yield "    timed arrive[k] : ?hour[k] -> waiting ~ exp(rate = per_hour[k] / 1 h)"
-    yield "  }"
-    yield "}"
+    yield f"timed tick[k in 0..{last}] : now[k] -> now[(k + 1) mod {last + 1}] ~ det(1 h)"
+    yield f"timed arrive : -> waiting ~ exp(rate = sum(#now[k] * per_hour[k] for k in 0..{last}) / 1 h)"

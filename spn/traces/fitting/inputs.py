@@ -16,10 +16,12 @@ from spn.core.arrays import Flags, Floats, Ints
 from spn.core.errors import DataError, make_error, suggest
 from spn.core.files import FileVersion, read_version, track
 from spn.core.immutable import immutable
+from spn.traces.classify import by_name
 from spn.traces.files import Options
 from spn.traces.fitting.clean import validate_durations
+from spn.traces.labels import Role, parse_label
 from spn.traces.readers.registry import read
-from spn.traces.records import ENTRIES_PER_PART, ZERO_DURATION, Trace
+from spn.traces.records import ENTRIES_PER_PART, ZERO_DURATION, Kind, Trace
 from spn.traces.steps import PHASES, steps, unknown_operation
 from spn.traces.table import Table
 from spn.traces.table_steps import format_sum, read_table_steps
@@ -164,14 +166,13 @@ def _find_durations(
     """Return the durations, their label, and their entries if each is a single record."""
     require_durations(trace)
     operations = trace.operations
-    is_sum = name is None or (name == "step" and name not in operations)
+    is_whole = name is None and (len(operations) == 1 or (mark is None and has_one_duration(trace)))
+    is_sum = (name is None and not is_whole) or (name == "step" and name not in operations)
     if is_sum and mark is None and len(operations) > 1 and (table := read_table_steps(trace, 0)):
         times = np.concatenate([run.compute + run.update for run in table.runs])
         return times / 1e9, format_sum(table.operations), None
     column = trace.about.get("matched", "")
-    if name is None:
-        is_whole = len(operations) == 1 or (mark is None and has_one_duration(trace))
-    else:
+    if name is not None:
         is_whole = name not in operations and bool(match_columns(parse_header([column]), name))
     if is_whole or trace.select(name or "step").any():
         label = (operations[0] if len(operations) == 1 else column) if is_whole else name or "step"
@@ -204,14 +205,19 @@ def _find_durations(
 def has_one_duration(trace: Trace) -> bool:
     """Return whether there is one operation, or the names in a table only label its rows.
 
-    They do if the user has named the column of durations, or if most names have a single row, as
-    those of customers do.
+    They do if most names have a single row, as those of customers do, or if the user has named the
+    column of durations. The phases and timers of a training step remain operations.
     """
-    count = len(trace.operations)
-    if count == 1:
+    names = trace.operations
+    if len(names) == 1:
         return True
-    are_labels = trace.about.get("is_named") or (count > _MAX_OPERATIONS and 2 * count > len(trace))
-    return bool(are_labels) and not len(trace.mark_number) and not read_table_steps(trace, 0)
+    are_phases = 2 * sum(by_name(name) is not Kind.OTHER for name in names) >= len(names)
+    if not trace.is_table() or len(trace.mark_number) or are_phases:
+        return False
+    if len(names) > _MAX_OPERATIONS and 2 * len(names) > len(trace):
+        return True
+    has_timer = any(name == "step" or parse_label(name).role is Role.TIME for name in names)
+    return trace.about.get("is_named", False) and not has_timer
 
 
 def _problems(trace: Trace) -> str:

@@ -14,8 +14,9 @@ from spn.core.formatting import count, number, percent, quantity, shorten
 from spn.core.immutable import immutable
 from spn.core.result import value_to_json
 from spn.core.table import Align, Column, Table
-from spn.traces.arrivals import write_schedule
+from spn.traces.arrivals import describe_change, write_schedule
 from spn.traces.fitting.independence import Independence
+from spn.traces.records import CHANGING_RATE
 
 SHORT_DIGITS = 4
 MAX_LITERAL = 1200  # characters; a longer distribution is not written out
@@ -214,6 +215,14 @@ class Fit(Tabular):
 
     def describe_as(self, text: str, verbose: bool) -> Iterator[ResultBlock]:
         """Yield the blocks, with the distribution written as `text`."""
+        warnings = self.warnings
+        if self.hourly_rates:
+            change = f"{CHANGING_RATE.capitalize()}, {describe_change(self.hourly_rates)}."
+            yield f"{change} Put these lines in your model instead:"
+            yield f"\n{self.schedule()}\n"
+            # A changing rate also makes the gaps dependent.
+            implied = self.independence.warning() if self.independence else ""
+            warnings = tuple(w for w in warnings if w != implied and CHANGING_RATE not in w)
         yield f"The fitted distribution is {text}."
         kinds = ((self.zeros, "of them 0"), (self.censored, "censored"))
         remarks = [self.source] if self.source else []
@@ -223,6 +232,11 @@ class Fit(Tabular):
             f"It describes {count(self.n, 'duration')}{origin}, with a mean of "
             f"{quantity(self.mean, TIME, 4)} and a coefficient of variation (cv) of {number(self.cv, 3)}."
         )
+        if verbose or not self.hourly_rates:
+            yield from self._describe_quality(verbose)
+        yield from (f"warning: {warning}" for warning in warnings)
+
+    def _describe_quality(self, verbose: bool) -> Iterator[ResultBlock]:
         if self.alternatives and verbose:
             yield self.to_table()
         elif self.alternatives[1:]:
@@ -237,11 +251,6 @@ class Fit(Tabular):
             )
         elif not math.isnan(self.ks):
             yield f"The Kolmogorov-Smirnov distance from the data is {number(self.ks, 2)}."
-        yield from (f"warning: {warning}" for warning in self.warnings)
-        if self.hourly_rates:
-            yield "\n".join(
-                ("", "These lines of a model give the observed rates:", "", self.schedule())
-            )
 
     def document_blocks(self) -> Iterator[ResultBlock]:
         """Yield the blocks with all families."""

@@ -121,7 +121,7 @@ def _describe(sample: Sample, meaning: Meaning, roles: Roles, times: Times) -> d
         report("events of several kinds, all read as arrivals", example)
     if times.arrivals is not None and (rates := find_hourly_rates(times.arrivals)):
         about["hourly_rates"] = rates
-        report(CHANGING_RATE, describe_change(rates))
+        report(CHANGING_RATE, f"{describe_change(rates)}; `spn fit` prints a schedule instead")
     return about
 
 

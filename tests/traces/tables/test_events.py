@@ -75,6 +75,8 @@ def test_selected_rows(tmp_path, where, rows):
     ("text", "options", "expected"),
     [
         ("team,wait_s\nR and D,1\nR,2\n", {"where": "team=R and D"}, [1]),
+        ("Name,wait_s\ntrain,1\nbash,2\ntrain,3\n", {"column": "wait"}, [1, 2, 3]),
+        ("op,wait_s\nforward,1\nbackward,2\n", {"column": "wait"}, [3]),
         ("level,wait_s\n1.0,1\n2,2\n", {"where": "level=1"}, [1]),
         ("wait_s\n1\n90\n20\n", {"where": "wait_s<1 min"}, [1, 20]),
         ("size,wait_s\n9,1\n10,2\n,3\n", {"where": "size>9"}, [2]),

@@ -192,7 +192,7 @@ def test_measured_runs_match_by_value(tmp_path: Path) -> None:
     result = spn.predict(
         workers=2, bandwidth="1 GB/s", params=JOB, measured=runs, explain=False, n_jobs=1
     )
-    assert result.to_table().rows[0][4] == "5.00"  # the column "measured"
+    assert result.to_table().rows[0][4] == "400 ms"  # the column "measured"
     assert "bandwidth=2 GB/s" in str(result)
 
 
