@@ -194,7 +194,7 @@ class TableCommand(TraceCommand):
     dates: Annotated[
         Literal["dmy", "mdy", "ymd"] | None, option("Order of day, month and year.")
     ] = None
-    decimal: Annotated[str | None, option("Decimal mark of a table: . or ,", "MARK")] = None
+    decimal: Annotated[Literal["point", "comma"] | None, option("Decimal mark of a table.")] = None
     sheet: Annotated[str | None, option("Sheet of a workbook.", "NAME")] = None
 
     def reader_options(self) -> dict[str, Any]:

@@ -103,7 +103,7 @@ def read(
         a difference such as ``"Closed - Opened"``, or ``"diff(elapsed_s)"`` for the differences
         between rows. ``unit`` (ns, us, ms, s, min, h or d) is that of durations that state none.
         Tables also take ``where`` (a condition such as ``"Agent=A1"``), ``counts`` (a column of
-        frequencies), ``dates`` (dmy, mdy or ymd), ``decimal`` ("." or ",") and ``sheet``.
+        frequencies), ``dates`` (dmy, mdy or ymd), ``decimal`` (point or comma) and ``sheet``.
 
     Returns
     -------

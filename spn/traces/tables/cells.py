@@ -38,6 +38,7 @@ MAX_PRECISE_NS = 2.0**45  # smaller doubles resolve 0.01 ns
 _AMBIGUOUS = re.compile(r"[1-9]\d{0,2}[.,]\d{3}")
 _GROUPS = str.maketrans("−", "-", SPACES)
 _ISO_PART = re.compile(r"([\d.,]+)([WDHMS])")
+_MARKS = {"point": ".", "comma": ","}
 _OTHER_MARK = {".": ",", ",": "."}
 
 
@@ -109,7 +110,7 @@ def find_mark(series: Series) -> str:
     sheet = series.sheet
     if not any(map("".join(series.texts).__contains__, ".,")):
         return "."
-    if mark := sheet.options.get("decimal") or _find_stated_mark(series.texts):
+    if mark := _MARKS.get(sheet.options.get("decimal", "")) or _find_stated_mark(series.texts):
         return mark
     row = next((i for i, text in enumerate(series.texts) if any(_list_numbers([text]))), None)
     if row is None:
@@ -127,7 +128,7 @@ def find_mark(series: Series) -> str:
         return others.pop()
     decimal = number.replace(",", ".")
     problem = f"is ambiguous: it may mean {decimal}0 or {decimal.replace('.', '')}"
-    help = f"write one of those, or give the decimal mark with {advise_option('decimal', '.', ',')}"
+    help = f"write one of those, or give {advise_option('decimal', 'point', 'comma')}"
     raise series.make_error(row, problem, help)
 
 

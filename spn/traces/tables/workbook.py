@@ -16,7 +16,7 @@ from spn.traces.errors import (
     make_meaning_error,
 )
 from spn.traces.files import MAX_BUFFER_BYTES, Options, Source
-from spn.traces.tables.sheet import Report, Row, Sheet, separate_header
+from spn.traces.tables.sheet import TOP_ROWS, Report, Row, Sheet, separate_header
 
 
 def open_sheet(source: Source, options: Options, report: Report) -> Sheet:
@@ -37,11 +37,11 @@ def open_sheet(source: Source, options: Options, report: Report) -> Sheet:
         names = [s.name for s in sheets if s.visible == SheetVisibleEnum.Visible]
         if "sheet" in options:
             names = [_find_sheet([s.name for s in sheets], options["sheet"], source.path)]
-        grids = {n: book.get_sheet_by_name(n).to_python(skip_empty_area=False) for n in names}
+        grids = {n: _read_grid(book, n) for n in names}
     except (CalamineError, zipfile.BadZipFile) as error:
         help = "save it again without a password, or as CSV"
         raise make_damage_error(source.path, "workbook", error, help) from None
-    names = [n for n in names if _has_values(grids[n])] or [n for n in names if grids[n]]
+    names = [n for n in names if _is_table(grids[n])] or [n for n in names if grids[n]]
     if not names:
         raise make_error(DataError, "E0803", f"{source.path} is empty")
     if len(names) > 1:
@@ -51,6 +51,24 @@ def open_sheet(source: Source, options: Options, report: Report) -> Sheet:
     return Sheet(
         path=source.path, titles=titles, rows=rows, options=options, report=report, is_typed=True
     )
+
+
+def _read_grid(book: Any, name: str) -> list[list[Any]]:
+    """Return the cells of a sheet. A label that is merged over rows of data belongs to each."""
+    from python_calamine import MergedCellsNotSupported
+
+    try:
+        sheet = book.get_sheet_by_name(name, load_merged_cells=True)
+        merged = sheet.merged_cell_ranges
+    except MergedCellsNotSupported:  # in LibreOffice's format
+        sheet = book.get_sheet_by_name(name, load_merged_cells=False)
+        merged = []
+    grid: list[list[Any]] = sheet.to_python(skip_empty_area=False)
+    for (top, column), (bottom, _) in merged:
+        for cells in grid[top + 1 : bottom + 1]:
+            if column < len(cells) and _has_value(cells):
+                cells[column] = grid[top][column]
+    return grid
 
 
 def _check_size(archive: zipfile.ZipFile, path: str) -> None:
@@ -66,10 +84,13 @@ def _find_sheet(names: list[str], wanted: str, path: str) -> str:
     raise make_meaning_error(f"{path} has no sheet {wanted!r}", help=f"sheets: {', '.join(names)}")
 
 
-def _has_values(grid: list[list[Any]]) -> bool:
+def _has_value(cells: list[Any]) -> bool:
+    return any(not isinstance(cell, str) or cell[:1].isdigit() for cell in cells)
+
+
+def _is_table(grid: list[list[Any]]) -> bool:
     """Tell a table from a sheet of notes."""
-    rows = (any(not isinstance(c, str) or c[:1].isdigit() for c in cells) for cells in grid)
-    return any(rows) and any(rows)  # at least two
+    return sum(map(_has_value, grid[:TOP_ROWS])) > 1
 
 
 def _list_rows(grid: list[list[Any]]) -> Iterator[Row]:

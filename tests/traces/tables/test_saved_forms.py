@@ -129,8 +129,8 @@ def test_cells(tmp_path, cell, seconds):
         ("talk (mm:ss)\n3:59\n", {}, [239]),
         ("step,talk [h:mm]\n1,3:59\n", {}, [14340]),
         ("id,Elapsed\n1,03:59\n2,1:00:00\n", {}, [239, 3600]),
-        ("id;ms\n1;1,500\n", {"decimal": ","}, [0.0015]),
-        ("id;ms\n1;1.500\n", {"decimal": ","}, [1.5]),
+        ("id;ms\n1;1,500\n", {"decimal": "comma"}, [0.0015]),
+        ("id;ms\n1;1.500\n", {"decimal": "comma"}, [1.5]),
         ("id;ms;load\n1;1.500;0,5\n", {}, [1.5]),
         ("id,service_min\n1,2\n", {}, [120]),
         ("id,latency_min\n1,2\n", {"unit": "ms"}, [0.002]),
@@ -199,6 +199,15 @@ def test_workbooks(tmp_path):
     path.write_bytes(path.read_bytes()[:-200])
     with pytest.raises(spn.DataError, match="damaged workbook"):
         spn.read_trace(path)
+
+
+def test_merged_label_belongs_to_each_row(tmp_path):
+    book = openpyxl.Workbook()
+    for row in (["Agent", "wait_s"], ["A", 1], [None, 2], ["B", 3]):
+        book.active.append(row)
+    book.active.merge_cells("A2:A3")
+    book.save(path := tmp_path / "book.xlsx")
+    assert durations(spn.read_trace(path, where="Agent=A"))[0].tolist() == [1, 2]
 
 
 def test_every_reader_takes_the_same_table_and_arguments(tmp_path):
