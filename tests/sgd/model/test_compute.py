@@ -77,7 +77,7 @@ def test_a_slow_run_on_several_nodes_is_blamed_on_the_network(predict):
     assert find_input(table, "bandwidth").origin == "fitted"
     first_line = str(table).splitlines()[0]
     assert "W0810" in first_line and "assumes that the network" in first_line
-    assert "if a forward and backward pass takes" in first_line and "time 8 workers" in first_line
+    assert "only one of the possible causes" in first_line
 
 
 @pytest.mark.heavy
@@ -117,15 +117,14 @@ FOUR_NODES = {"size": "5.26 GB", "per_node": 8}  # 1.3 billion parameters
 
 
 @pytest.mark.heavy
-def test_a_link_that_the_runs_show_to_be_slow_is_reported():
+def test_a_link_that_explains_the_runs_is_a_possible_cause():
     """A ring over 9.4 Gbit/s takes 2 * 31/32 * 5.26 GB / 9.4 Gbit/s = 8.67 s of the 9.03 s."""
     params = FOUR_NODES | {"compute": "920 ms"}
     runs = {8: 0.98, 32: 9.03}
     table = spn.predict(params=params, bandwidth="200 Gbit/s", workers=32, measured=runs, seed=1)
-    repair = table.changes[0]
-    assert repair.kind == "fault" and "nominal 200 Gbit/s" in repair.description
-    # At the nominal rate, the ring adds between nothing and 0.41 s to the step of one node.
-    assert 9.03 / (0.98 + 0.41) < 1 + repair.gain < 9.03 / 0.98
+    link = next(cause for cause in table.causes if cause.name == "a slow network")
+    assert link.low < 9.4e9 / 8 < link.high < 1.2 * link.low
+    assert not table.changes
 
 
 @pytest.mark.heavy
@@ -134,11 +133,9 @@ def test_a_large_scaling_loss_is_not_the_only_explanation(tmp_path):
     benchmark = tmp_path / "link.json"
     benchmark.write_text("""{"start": {"version": "iperf 3.12", "test_start": {"protocol": "TCP"}},
         "end": {"sum_received": {"bits_per_second": 188e9}}}""")
-    table = spn.predict(
-        benchmark, params=FOUR_NODES, workers=32, measured={8: 0.98, 32: 2}, **QUICK
-    )
-    warning = str(table).splitlines()[0]
-    assert "W0810" in warning and "network" in warning and "slow device" in warning
+    table = spn.predict(benchmark, params=FOUR_NODES, workers=32, measured={8: 0.98, 32: 2}, seed=1)
+    assert "W0810" in str(table).splitlines()[0]
+    assert [cause.name for cause in table.causes] == ["one slow device", "a slow data loader"]
 
 
 def test_an_implausible_scaling_loss_comes_first():

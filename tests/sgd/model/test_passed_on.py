@@ -244,11 +244,10 @@ def test_mechanisms_on_different_networks(table: str, is_given: bool) -> None:
     Path("own.spn").write_text('import "sgd/all_reduce.spn"  param bandwidth : bytes/s = 1 Gbit/s')
     params = {"size": "100 MB"} | ({"bandwidth": "1 Gbit/s"} if is_given else {})
     options = QUICK | {"explain": True, "params": params}
-    report = str(
-        spn.predict(table, layout="data=1", mechanism="own.spn,local-sgd", workers=4, **options)
-    )
-    assert ("each use their own bandwidth" in report) != is_given
-    assert ("use local-sgd" in report) == is_given
+    options |= {"layout": "data=1", "mechanism": "own.spn,local-sgd", "workers": 4}
+    prediction = spn.predict(table, **options)
+    assert ("each use their own bandwidth" in str(prediction)) != is_given
+    assert any(change.description == "use local-sgd" for change in prediction.changes) == is_given
 
 
 def test_sweep_of_an_exported_value(table: str) -> None:
