@@ -244,7 +244,9 @@ class Prediction(ResultTable):
         if self._is_synchronous:
             cells["step time"] = format_time(step.value)
             cells[_INTERVAL_COLUMN] = f"{format_time(step.low)} to {format_time(step.high)}"
-            if name == "steps":
+            if name == "steps" and not (
+                self.runs or self.validation
+            ):  # Their columns need the room.
                 cells["it/s"] = format_amount(row.result["iterations_per_second"])
             cells[unit] = format_amount(rate.value)
         else:
