@@ -83,9 +83,10 @@ class FitDurations(TableCommand):
                 return self._list_contents(trace)
             if not is_single:
                 message = f"{flags[0]} needs --name: {path} has {count(len(trace.operations), 'operation')}"
-                raise make_error(
-                    DataError, "E0804", message, help=f"`{format_command('fit', path)}` lists them"
-                )
+                help = f"`{format_command('fit', path)}` lists them"
+                if trace.is_table() and not (self.column or len(trace.mark_number)):
+                    help += "; if the names only label the rows, name the durations with --column"
+                raise make_error(DataError, "E0804", message, help=help)
         fit = fit_file(
             path, every=True, **self.values("name", "mark", *FIT_OPTIONS), **self.reader_options()
         )

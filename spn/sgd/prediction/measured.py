@@ -41,16 +41,16 @@ from spn.sgd.model.scenario import (
     read_values,
     try_plans,
 )
-from spn.sgd.prediction.run_tables import (
+from spn.sgd.prediction.run_speeds import (
     PER_WORKER,
     SAMPLE_RATES,
     STEP_TIME,
     STEPS,
     WORKER_STEPS,
     Row,
-    list_rows,
     make_run_error,
 )
+from spn.sgd.prediction.run_tables import list_rows
 from spn.sgd.reading.read import analyse_records
 from spn.sgd.reading.sources import Sources, read_run
 

@@ -9,55 +9,39 @@ from __future__ import annotations
 import difflib
 import os
 import re
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import suppress
-from dataclasses import replace
+from collections.abc import Collection, Iterator, Mapping
 from itertools import filterfalse
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from spn.core.errors import DataError, SpnError, make_error
+from spn.core.errors import DataError, SpnError
 from spn.core.files import StrPath
-from spn.sgd.hardware.cluster import parse_quantity
-from spn.sgd.model.terms import expand_suffix
+from spn.sgd.prediction.run_speeds import (
+    AMOUNT,
+    SPEED_HELP,
+    STEP_TIME,
+    Row,
+    is_speed,
+    make_run_error,
+    parse_speed,
+    read_speeds,
+    split_amounts,
+)
 from spn.traces.files import open_sources
-from spn.traces.labels import SAMPLES, UNITS, Role, find_worker_counts, parse_label, split_words
+from spn.traces.labels import find_worker_counts, parse_label
 from spn.traces.readers.registry import find_reader
-from spn.traces.records import NO_TIME
 from spn.traces.tables import frames, text
-from spn.traces.tables.cells import Series, parse_durations, parse_numbers
+from spn.traces.tables.cells import Series, parse_numbers
 from spn.traces.tables.columns import Column, parse_header
-from spn.traces.tables.notation import DIGITS, MISSING, NUMBER, Content, classify_column
+from spn.traces.tables.notation import MISSING, NUMBER
 from spn.traces.tables.selection import load_columns
 from spn.traces.tables.sheet import Sheet
 
 if TYPE_CHECKING:
     from pandas import DataFrame
 
-# The names of speeds in a row. A rate is that of all workers, unless its name ends with PER_WORKER.
-STEP_TIME = "step_time"  # seconds
-WORKER_STEPS = "worker_steps_per_s"
-STEPS = "steps_per_s"  # A synchronous job's step may be counted once, or for each worker.
-SAMPLE_RATES = ("samples_per_s", "tokens_per_s")
-PER_WORKER = "_per_worker"
-_BAR = "it_per_s"  # the inverse of the step time
-_RATE_NAMES = {
-    WORKER_STEPS: "worker steps?",
-    _BAR: "it|its|iters?|iterations?",
-    STEPS: "steps?|updates|batches",
-    SAMPLE_RATES[0]: f"{SAMPLES}|sample|image|sequences|seqs?",
-    SAMPLE_RATES[1]: "tok(en)?s?",
-}
-_EACH = re.compile(r" ?per (gpu|device|worker|rank|chip|card)\b")
-_NODES = re.compile(r"(?i)(n|num|#)?[ _]?(nodes|machines|hosts)")
-_PER_STEP = re.compile(r"(?i) ?(/| per )(it|iter|iteration|step|batch)$")
-_UNKNOWN_RATE = re.compile("throughput|speed|rate|value|perf")
-_SPEED_WORDS = re.compile(
-    r"\b(throughput|speed|rate|value|perf|performance|total|global|overall|aggregate|average|avg|mean|"
-    r"train|training|measured|in)\b"
-)
 # Columns that label a run or report another of its results, and so are not settings. They are ignored
 # without a warning. Examples are run_id, p99_ms and an unnamed index, but not gpus_per_host.
 _DESCRIPTIVE = re.compile(
@@ -71,10 +55,7 @@ _SPOKEN = re.compile(r"(?P<value>.+) on (?P<workers>\d+)(?i: (?:gpu|worker|devic
 _LISTED = re.compile(r"\d\s*[=:]| on \d")
 # A comma between digits, as in 72,000, does not separate runs.
 _SEPARATOR = re.compile(r"(?<=\D),|, | and ")
-_HELP = "write 8=910ms or 8=1.1it/s, or the sum of all 8 workers: 8=35samples/s, 8=72000tokens/s"
-_AMOUNT = re.compile(rf"(?P<number>{DIGITS})(?: ?(?P<suffix>[kKM])(?![a-z]))?\s*(?P<unit>.*)")
-
-Row = dict[str, Any]
+_NODES = re.compile(r"(?i)(n|num|#)?[ _]?(nodes|machines|hosts)")
 
 
 def list_rows(
@@ -85,7 +66,7 @@ def list_rows(
     """Yield each run of one source, with a description of where it is."""
     if isinstance(source, Mapping):
         for workers, value in source.items():
-            row = _parse_speed(value) if isinstance(value, str) else {"step_time": value}
+            row = parse_speed(value) if isinstance(value, str) else {STEP_TIME: value}
             yield f"the run with {workers} workers", row | {"workers": workers}
     elif isinstance(source, str) and _LISTED.search(source) and not os.path.exists(source):
         yield from _parse_runs(source)
@@ -98,53 +79,11 @@ def _parse_runs(listed: str) -> Iterator[tuple[str, Row]]:
     unit = ""
     for run in map(str.strip, _SEPARATOR.split(listed)):
         if not (match := _ASSIGNED.fullmatch(run) or _SPOKEN.fullmatch(run)):
-            raise make_run_error(f"the run {run!r}", "cannot be read", _HELP)
+            raise make_run_error(f"the run {run!r}", "cannot be read", SPEED_HELP)
         row = {name: cell for name, cell in match.groupdict().items() if cell}
         number = re.sub(r"[^\d.]+$", "", row["value"])
         unit = row.pop("value").removeprefix(number) or unit
-        yield f"the run {run!r}", row | _parse_speed(number + unit)
-
-
-def _parse_speed(speed: str) -> Row:
-    """Convert "910 ms", "1.1 it/s" or "72,000 tokens/s" to a cell in the column of its unit."""
-    plain = re.sub(r"(?:(?<=[1-9])|(?<=\d0)),(?=\d{3}(?!\d))", "", speed.strip())
-    if (match := _AMOUNT.fullmatch(plain)) and (name := _name_rate(match["unit"])):
-        return _convert_rate(name, expand_suffix(match["number"] + (match["suffix"] or "")))
-    try:
-        return {STEP_TIME: parse_quantity(_PER_STEP.sub("", plain), STEP_TIME, "time")}
-    except SpnError:
-        problem = "is neither a time nor a rate"
-        raise make_run_error(f"the measurement {speed!r}", problem, _HELP) from None
-
-
-def _name_rate(title: str) -> str:
-    """Return the usual name of a rate such as "Throughput (img/s per GPU)", or ""."""
-    words = " ".join(_SPEED_WORDS.sub("", " ".join(split_words(title))).split())
-    words, is_each = _EACH.subn("", words)
-    for name, nouns in _RATE_NAMES.items():
-        # Without "per", step_s is a time. A digit would be a factor.
-        per = "(per )?" if name in SAMPLE_RATES else "per "
-        if re.fullmatch(rf"({nouns}) {per}(s|secs?|second)", words.strip()) and not re.search(
-            r"\d", title
-        ):
-            if not is_each:
-                return name
-            return name + PER_WORKER if name in SAMPLE_RATES else _BAR
-    return ""
-
-
-def _is_rate(cell: str) -> bool:
-    match = _AMOUNT.fullmatch(cell)
-    return bool(match and _name_rate(match["unit"]))
-
-
-def _convert_rate(name: str, value: Any) -> Row:
-    if name != _BAR:
-        return {name: value}
-    try:
-        return {STEP_TIME: 1 / float(value)}
-    except (ValueError, ZeroDivisionError):
-        return {STEP_TIME: 0}  # which is reported as not positive
+        yield f"the run {run!r}", row | parse_speed(number + unit)
 
 
 def _read_table(
@@ -190,7 +129,7 @@ def _convert_columns(
 ) -> list[Row]:
     """Return the rows, with the usual names of the columns."""
     workers = _find_workers(columns)
-    rows: list[Row] = [{"workers": n} for n in _split_amounts(workers)[0]]
+    rows: list[Row] = [{"workers": n} for n in split_amounts(workers)[0]]
     settings = {*parameters, "mechanism", "tensor", "sequence"} - {"workers"}
     speeds = []
     unused = []
@@ -199,7 +138,7 @@ def _convert_columns(
         if name:
             cells = _list_settings(series, unit, keeps_numbers)
             _add_cells(rows, series, [{name: cell} if cell != "" else {} for cell in cells])
-        elif _is_speed(series):
+        elif is_speed(series):
             speeds.append(series)
         else:
             unused.append(series.column)
@@ -207,7 +146,7 @@ def _convert_columns(
     speeds = [s for s in speeds if not parse_label(s.column.text).is_mean] or speeds[:1]
     units = next((s.texts for s in columns if s.column.text.lower() in ("unit", "units")), None)
     for series in speeds:
-        _add_cells(rows, series, _read_speeds(series, units, is_alone=len(speeds) == 1))
+        _add_cells(rows, series, read_speeds(series, units, is_alone=len(speeds) == 1))
     if not speeds:
         raise _make_header_error(columns, "no column for the speed")
     warnings += _describe_unused([c.text for c in unused if c.text.lower() != "unit"], parameters)
@@ -228,7 +167,7 @@ def _find_workers(columns: list[Series]) -> Series:
     by_title = {series.column.text: series for series in columns}
     names = find_worker_counts(by_title, has_loader=False)
     # A column such as devices may also name their type.
-    names = [n for n in names if all(map(_AMOUNT.fullmatch, by_title[n].texts))] or names
+    names = [n for n in names if all(map(AMOUNT.fullmatch, by_title[n].texts))] or names
     if not (names and columns[0].texts) or len(by_title) < len(columns):
         problem = "no column for the number of workers" if not names else "repeated columns"
         raise _make_header_error(columns, problem if columns[0].texts else "no rows")
@@ -274,85 +213,6 @@ def _add_cells(rows: list[Row], series: Series, additions: list[Row]) -> None:
             row[f"{name}:{series.column.text}" if name in row else name] = cell
 
 
-def _is_step_time(title: str) -> bool:
-    """Check for a time that mentions steps. Any other may be the length of the run."""
-    label = parse_label(title)
-    return label.role is Role.TIME and label.is_per_step and label.is_whole
-
-
-def _is_speed(series: Series) -> bool:
-    title = series.column.text
-    words = " ".join(split_words(title))
-    if _name_rate(title) or _is_step_time(title):
-        return True
-    if parse_label(f"{title} time").is_per_step and _is_step_time(f"{title} time"):
-        return classify_column(series.texts) is Content.DURATION
-    has_rates = any(_PER_STEP.search(cell) or _is_rate(cell) for cell in series.texts)
-    return has_rates or (
-        bool(_UNKNOWN_RATE.search(words)) and not _SPEED_WORDS.sub("", words).strip()
-    )
-
-
-def _split_amounts(series: Series) -> tuple[list[float], list[str]]:
-    """Return the number and the unit of each cell, with NaN for a missing one."""
-    matches = [_AMOUNT.fullmatch(cell) for cell in series.texts]
-    texts = [m["number"] if m else cell for m, cell in zip(matches, series.texts, strict=True)]
-    numbers = parse_numbers(replace(series, texts=texts))
-    factors = [
-        {"K": 1e3, "M": 1e6}.get((m["suffix"] or "").upper(), 1) if m else 1 for m in matches
-    ]
-    return (numbers * factors).tolist(), [m["unit"] if m else "" for m in matches]
-
-
-def _read_speeds(series: Series, units: Sequence[str] | None, *, is_alone: bool) -> list[Row]:
-    """Convert a column of speeds. The unit is that of the cell, the heading or the column `unit`."""
-    title = series.column.text
-    cells = [_PER_STEP.sub("", cell) for cell in series.texts]
-    has_times = _is_step_time(title) or classify_column(cells) is Content.DURATION
-    if has_times and not any(map(_is_rate, cells)):
-        return _read_times(replace(series, texts=cells), units)
-    rows: list[Row] = []
-    for k, (number, unit) in enumerate(zip(*_split_amounts(series), strict=True)):
-        name = (
-            _name_rate(unit) if unit else _name_rate(title) or _name_rate(units[k] if units else "")
-        )
-        if name in SAMPLE_RATES and _EACH.search(" ".join(split_words(title))):
-            name += PER_WORKER
-        if np.isnan(number) or not (name or unit or is_alone):
-            rows.append({})
-        elif name:
-            rows.append(_convert_rate(name, number))
-        elif unit:  # A progress bar changes from it/s to s/it.
-            rows.append(_parse_speed(series.texts[k]))
-        else:
-            help = (
-                "name the column samples/s or tokens/s for the sum of all workers, samples/s per GPU "
-                "for one of them, or it/s for the rate of a progress bar"
-            )
-            raise make_run_error(
-                f"the column {title!r} of {series.sheet.path}", "names no unit", help
-            )
-    return rows
-
-
-def _read_times(series: Series, units: Sequence[str] | None) -> list[Row]:
-    column = series.column
-    unit = parse_label(column.text).unit
-    is_bare = split_words(column.text) == ["step", "time"]
-    scale = column.scale or UNITS.get(unit) or (UNITS["s"] if is_bare else None)
-    for line, cell in zip(series.lines, units or (), strict=False):
-        if UNITS.get(cell) not in (None, scale):
-            help = "remove that column, and name that of the times step_s or step_ms"
-            problem = f"has the unit {cell} for {column.text}"
-            raise make_run_error(f"line {line} of {series.sheet.path}", problem, help)
-    if scale and classify_column(series.texts) is Content.NUMBER:
-        with suppress(DataError):  # unless a later cell has a unit
-            seconds = parse_numbers(series) * (scale / 1e9)
-            return [{} if np.isnan(x) else {STEP_TIME: x} for x in seconds.tolist()]
-    times = parse_durations(series, scale).tolist()
-    return [{} if time == NO_TIME else {STEP_TIME: time / 1e9} for time in times]
-
-
 def _describe_unused(columns: list[str], parameters: Collection[str]) -> Iterator[str]:
     """Warn about ignored columns that may be settings, such as bucket_mb for bucket."""
     others = []
@@ -381,8 +241,3 @@ def _match_parameter(column: str, parameters: Collection[str]) -> str | None:
     # A looser match would advise renaming `nodes` to `per_node`, or `model` to `delay`.
     similar = difflib.get_close_matches(column.lower(), names, n=1, cutoff=0.75)
     return similar[0] if similar else None
-
-
-def make_run_error(path: StrPath, problem: str, help: str = "") -> SpnError:
-    """Return the error for a measured run that cannot be used (E0842)."""
-    return make_error(DataError, "E0842", f"{path} {problem}", help=help)

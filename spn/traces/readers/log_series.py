@@ -30,8 +30,8 @@ from spn.traces.statistics import (
     differentiate_total,
     is_running_total,
 )
-from spn.traces.tables.columns import MAX_TIME_NS
 from spn.traces.steps import count_warmup
+from spn.traces.tables.columns import MAX_TIME_NS
 
 PATTERN_HELP = 'give a --pattern such as "step {step} took {time}{unit}"'
 MAX_LISTED = 8

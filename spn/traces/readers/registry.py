@@ -65,7 +65,7 @@ def _make_table_reader(
 
 LOG = Reader(
     name="training log",
-    recognises=logs.recognises,
+    recognises=lambda head: not text.has_column_of_durations(head) and logs.recognises(head),
     read=logs.read,
     options=frozenset({"column", "pattern", "unit"}),
 )

@@ -12,7 +12,7 @@ from spn.core.arrays import Floats
 from spn.core.grouping import group_pairs
 from spn.core.shell import quote
 from spn.traces.errors import advise_option, make_meaning_error
-from spn.traces.labels import is_step_time, parse_label
+from spn.traces.labels import is_index, is_step_time, parse_label
 from spn.traces.readers.timestamps import (
     CONTRADICTED,
     compare_with_clock,
@@ -49,16 +49,27 @@ def check_counts(sample: Sample, times: tuple[Column, ...], roles: Roles | None)
     if "counts" in sheet.options or (roles and (roles.start or roles.bytes or roles.step)):
         return
     for column in sample.header:
-        if column in times or not is_count_column(column):
+        if column in times or not (
+            is_count_column(column) or (times and _has_frequencies(sample, column))
+        ):
             continue
         numbers = sample.read_numbers(column)
-        is_index = len(numbers) > 2 and (np.diff(numbers) == 1).all()
-        if sample.contents[column] is Content.NUMBER and (numbers != 1).any() and not is_index:
+        counts_up = len(numbers) > 2 and (np.diff(numbers) == 1).all()
+        if sample.contents[column] is Content.NUMBER and (numbers != 1).any() and not counts_up:
             raise make_meaning_error(
                 f"{sheet.path} may be a summary: it has the column {column.text!r}",
                 help=f"give {advise_option('counts', column.text)} if that says how often each "
                 "duration occurred, or 1 in its place to read each row once",
             )
+
+
+def _has_frequencies(sample: Sample, column: Column) -> bool:
+    """Return whether a table has only distinct rising values, and varying integers after them."""
+    if len(sample.header) != 2 or column.index != 1 or column.scale or is_index(column.text):
+        return False
+    values, counts = map(sample.read_numbers, sample.header)
+    is_rising = len(values) > 2 and (np.diff(values) > 0).all()
+    return bool(is_rising and (counts % 1 == 0).all() and np.ptp(counts) and sample.rank is None)
 
 
 def check_rows(sample: Sample, duration: Column, roles: Roles, seconds: Floats) -> float:
@@ -126,7 +137,7 @@ def _check_steps(
     if own.sum() <= MIN_GROUP:
         return "", 1.0
     gaps = np.diff(sample.read_numbers(step)[own], prepend=math.nan)
-    times = _read_clock(sample)[own]
+    times = _read_clock(sample, duration)[own]
     paused = np.zeros(len(gaps), dtype=bool)
     clock = compare_with_clock(seconds[own], gaps, times, paused, find_resolution(times))
     factor = 1.0
@@ -145,9 +156,11 @@ def _check_steps(
     return "", factor
 
 
-def _read_clock(sample: Sample) -> Floats:
-    """Return the time of each row in seconds, from any column that has it, or else NaN."""
+def _read_clock(sample: Sample, duration: Column) -> Floats:
+    """Return the time of each row in seconds, from another column that has it, or else NaN."""
     for column, texts in sample.texts.items():
+        if column == duration:
+            continue
         if column.scale and sample.is_clock(column):
             return sample.read_numbers(column) * column.scale / 1e9
         is_clock = sample.contents[column] is not Content.CLOCK or sample.is_rising(column)

@@ -34,7 +34,7 @@ START = re.compile(r"(?i)^((start|begin)([ _]?(ts|time))?|from|ts)$")
 END = re.compile(r"(?i)^((end|stop|finish)([ _]?(ts|time))?|until)$")
 
 _UNIT = re.compile(
-    r"^(?:(?P<base>.*?)(?:[\s_.,/-]+|\s*(?=[\[(]))|)[\[(]?(?:in )?(?P<unit>[a-zµμ]+)\.?[\])]?$",
+    r"^(?:(?P<base>.*?)(?:[\s_.,:/-]+|\s*(?=[\[(]))|)[\[(]?(?:in )?(?P<unit>[a-zµμ]+)\.?[\])]?$",
     re.IGNORECASE,
 )
 _PER_STEP = re.compile(r"(?i)(?:/|[ _]per[ _])(?:step|it|iter|iteration|batch)(?=[\])]?$)")

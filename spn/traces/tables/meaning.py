@@ -177,7 +177,9 @@ def _interpret(sample: Sample, column: Column, *, is_named: bool) -> Meaning:
     if is_rising and names_instant(column) and _ARRIVAL.search(column.text):
         return _take_differences(sample, column)
     # Sorting the rows by their durations would have shuffled the step numbers.
-    if sample.counters and sample.is_clock(column):
+    # Batches may also be those of a factory, so they do not overrule the user.
+    has_steps = any(not (is_named and "batch" in c.text.lower()) for c in sample.counters)
+    if has_steps and sample.is_clock(column):
         example = f"{column.text}; rows that are several steps apart give their mean"
         sample.sheet.report("time that keeps rising, read as a running total", example)
         return _take_differences(sample, column)
@@ -227,6 +229,8 @@ def _ask_for_column(sample: Sample, columns: Sequence[Column], stamps: list[Colu
     differences = [show(f"{end.text} - {start.text}") for end, start in _pair_up(sample, stamps)]
     help = 'specify --column NAME, or column = "NAME" in fit(…), one of: '
     help += ", ".join(differences + choices)
+    if len(choices) == 1 and not stamps:
+        help += "; also give its --unit"
     if stamps:
         times = [c for c in stamps if c != sample.find_days()] or stamps
         help += f"{', or ' if differences or choices else ''}{show(times[0].text)} for the times between arrivals"

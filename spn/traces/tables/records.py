@@ -104,7 +104,8 @@ def _describe(sample: Sample, meaning: Meaning, roles: Roles, times: Times) -> d
     clock_factor = 1.0
     if meaning.reading in (Reading.CELLS, Reading.DIFFERENCE):
         first = times.durations[: len(sample.sheet.sample)]
-        seconds = np.where(first == NO_TIME, np.nan, first / 1e9).sum(axis=1)
+        seconds = np.full(len(sample.sheet.sample), np.nan)  # The last row may have been a total.
+        seconds[: len(first)] = np.where(first == NO_TIME, np.nan, first / 1e9).sum(axis=1)
         clock_factor = check_rows(sample, meaning.columns[0], roles, seconds)
     workers = sample.count_workers()
     about = {
@@ -117,7 +118,8 @@ def _describe(sample: Sample, meaning: Meaning, roles: Roles, times: Times) -> d
     }
     event = sample.find_named("event", "action") if meaning.reading is Reading.ARRIVALS else None
     if event and len(kinds := list(dict.fromkeys(sample.texts[event]))) > 1:
-        example = f"{event.text} is {list_first(kinds, 3)}; select one, as in {advise_option('where', f'{event.text}={kinds[0]}')}"
+        option = advise_option("where", f"{event.text}={kinds[0]}")
+        example = f"{event.text} is {list_first(kinds, 3)}; select one, as in {option}"
         report("events of several kinds, all read as arrivals", example)
     if times.arrivals is not None and (rates := find_hourly_rates(times.arrivals)):
         about["hourly_rates"] = rates
@@ -204,14 +206,15 @@ def _name_operations(
             np.arange(len(meaning.columns)), len(rows)
         )
     if meaning.reading is Reading.ARRIVALS:
-        return [f"time between {first.base}"], np.zeros(len(rows), dtype=np.int64)
+        return [str(meaning)], np.zeros(len(rows), dtype=np.int64)
     if meaning.reading is Reading.DIFFERENCE:
         default = str(meaning) if "column" in sample.sheet.options else "duration"
     elif meaning.reading is Reading.TOTAL and not first.scale and sample.has_timestamps(first):
         default = "step"
     if roles.operation is None:
         return [default], np.zeros(len(rows), dtype=np.int64)
-    names, codes = _encode([text or default for text in loaded[roles.operation].texts])
+    names, codes = _encode(loaded[roles.operation].texts)
+    names = [name or ("(no name)" if any(names) else default) for name in names]
     return names, codes[rows]
 
 

@@ -195,12 +195,13 @@ class Roles:
     step: Column | None
     bytes: Column | None
     device: Column | None
+    unit: Column | None
     position: dict[str, Column] = field(default_factory=dict)  # of a rank, by axis
 
     def list_columns(self) -> list[Column]:
         """Return all columns that have a role."""
         single = self.start, self.group, self.operation, self.rank, self.step, self.bytes
-        return [*filter(None, (*single, self.device)), *self.position.values()]
+        return [*filter(None, (*single, self.device, self.unit)), *self.position.values()]
 
 
 def find_roles(sample: Sample, times: Sequence[Column]) -> Roles:
@@ -242,6 +243,7 @@ def find_roles(sample: Sample, times: Sequence[Column]) -> Roles:
         step=max(counters, key=lambda c: rank_counter(c.text), default=None),
         bytes=next(sizes, None),
         device=find_named("device"),
+        unit=find_named("unit", "units"),
         position=position,
     )
 

@@ -27,8 +27,10 @@ _STATISTIC = re.compile(
     r"(?i)(mean|average|avg|median|min(imum)?|max(imum)?|st\.?d\.? ?(d?ev)?|count|\d\d%|"
     r"p(25|50|75|90|95|99))( time| duration)?:?"
 )
+_SUMMARY = re.compile(r"(?i)((grand )?totals?|sum|mean|average|avg|median)\b")  # and further words
 _UNIT_CELL = re.compile(r"[\[(]?(?:in )?(.*?)[\])]?")
-_OTHER_UNIT = re.compile(r"(?i)-?|[#%]|count|[a-z]+/[a-z]+|[kmgt]?i?b|bytes|h*:?m+(:s+)?")
+_CLOCK_UNIT = re.compile(r"h*:?m+(:s+)?")
+_LONGEST_UNIT = 10  # characters
 
 
 @dataclass(slots=True, kw_only=True)
@@ -86,7 +88,9 @@ def find_header(rows: Sequence[Sequence[str]]) -> int | None:
     ]
     if not columns:
         return filled.index(max(filled))
-    if all(map(is_value, rows[0])) and len(rows[0]) > max(columns):
+    # A title may be a year or a date.
+    has_names = any(is_known_column(t) and not is_value(t) for cells in rows[1:2] for t in cells)
+    if all(map(is_value, rows[0])) and len(rows[0]) > max(columns) and not has_names:
         return None
     values = [[cells[i] for i in columns if i < len(cells)] for cells in rows]
     is_data = [any(map(is_value, texts)) for texts in values]
@@ -94,9 +98,9 @@ def find_header(rows: Sequence[Sequence[str]]) -> int | None:
     usual = sorted(filled[len(rows) // 2 :])[len(body) // 2]
     ranks = {}
     for k, cells in enumerate(rows):
-        if is_data[k] or MISSING.issuperset(values[k]) or (k and _is_unit_row(cells)):
+        if is_data[k] or MISSING.issuperset(values[k]) or _is_unit_row(rows, k):
             continue
-        start = k + 1 + (k + 1 < len(rows) and _is_unit_row(rows[k + 1]))
+        start = k + 1 + _is_unit_row(rows, k + 1)
         run = sum(takewhile(bool, is_data[start : start + _CLEAR_RUN]))
         width = min(filled[k] + (not cells[0]), usual)
         ranks[k] = width, any(map(is_known_column, cells)), run
@@ -112,14 +116,22 @@ def _parse_unit_cell(text: str) -> str:
     return match[1] if match else text
 
 
-def _is_unit_row(cells: Sequence[str]) -> bool:
-    """Check whether a row has only units, such as ``[ms]``, apart from a label ``Unit``."""
-    units = [
-        _parse_unit_cell(text).lower() for text in cells if not text.lower().startswith("unit")
-    ]
-    return any(len(unit) > 1 or unit in CELL_UNITS for unit in units) and all(
-        unit in CELL_UNITS or _OTHER_UNIT.fullmatch(unit) for unit in units
-    )
+def _is_unit_row(rows: Sequence[Sequence[str]], position: int) -> bool:
+    """Check whether a row has only short words, with units of time such as ``[ms]`` below names."""
+    if not 0 < position < len(rows):
+        return False
+    names = rows[position - 1]
+    units = [_parse_unit_cell(text).lower() for text in rows[position]]
+    known = [i for i, unit in enumerate(units) if _is_known_unit(unit)]
+    has_names = all(i < len(names) and names[i] and not is_value(names[i]) for i in known)
+    are_words = all(len(unit) <= _LONGEST_UNIT and not is_value(unit) for unit in units)
+    # A header such as "ms,latency_s" has a name with its own unit.
+    has_header = any("_" in unit or "(" in unit for unit in units)
+    return bool(known) and has_names and are_words and not has_header
+
+
+def _is_known_unit(unit: str) -> bool:
+    return unit in CELL_UNITS or unit.endswith(("/s", "/it")) or bool(_CLOCK_UNIT.fullmatch(unit))
 
 
 def separate_header(
@@ -133,7 +145,8 @@ def separate_header(
     top = list(islice(rows, TOP_ROWS))
     if not top:
         raise make_error(DataError, "E0803", f"{path} holds nothing but comments")
-    position = find_header([cells for _, cells in top])
+    first_rows = [cells for _, cells in top]
+    position = find_header(first_rows)
     if position is None:
         if (width := max(sum(map(bool, cells)) for _, cells in top)) > 1:
             message = f"{path} has {width} columns and no header"
@@ -145,9 +158,9 @@ def separate_header(
         if len(cells) == len(titles) and all(map(is_number, cells)):
             report("row above the header, left out", f"line {line}")
     body = top[position + 1 :]
-    if body and _is_unit_row(body[0][1]):
+    if _is_unit_row(first_rows, position + 1):
         for i, unit in enumerate(map(_parse_unit_cell, body.pop(0)[1][: len(titles)])):
-            if unit.lower() in CELL_UNITS or "/" in unit or ":" in unit:
+            if _is_known_unit(unit.lower()):
                 titles[i] = f"{titles[i]} ({unit})"
     above = [cells for _, cells in top[: len(top) - len(body)]]
     cleaner = _RowCleaner(path, header, above, [cells for _, cells in body], report)
@@ -178,29 +191,38 @@ class _RowCleaner:
             and {name.lower() for name in self.titles}.isdisjoint(OPERATION_COLUMNS)
             and not self.has_names
         )
+        self.are_all_labelled = all(labels[: len(labels) // 2 + 1])
         # Pump P50 is no median.
         self.has_statistics = not {"p1", "p01", "p10"} & {label.lower() for label in labels}
 
     def clean(self, rows: Iterable[Row]) -> Iterator[Row]:
         width = self.width
-        held: list[
-            Row
-        ] = []  # A customer may be called Max, so only the last such rows are left out.
+        held: list[Row] = []  # These are summaries, if no row of data follows.
         for line, cells in rows:
-            is_usual = len(cells) == width and cells[0][:1].isdigit() and not self.has_names
-            if is_usual:
-                yield line, cells
+            if len(cells) == width and cells[0][:1].isdigit() and not self.has_names:
+                row = line, cells
             elif self._keeps(line, cells):
                 row = line, (cells + [""] * width)[self.margin : width]
-                if self.has_labels and self.has_statistics and _STATISTIC.fullmatch(row[1][0]):
+                if self.has_labels and self._may_be_summary(row[1]):
                     held.append(row)
                     continue
-                if self.has_names:
-                    yield from held
-                    held.clear()
-                yield row
+            else:
+                continue
+            if held:
+                yield from held
+                held.clear()
+            yield row
         for row in held:
             self._leave_out("summary row", *row)
+
+    def _may_be_summary(self, cells: list[str]) -> bool:
+        """Check the label of a row. A customer may also be called Max."""
+        if not cells[0]:
+            words = [text for text in cells if text and not is_value(text)]
+            return self.are_all_labelled and all(map(_SUMMARY.match, words))
+        return bool(
+            _SUMMARY.match(cells[0]) or (self.has_statistics and _STATISTIC.fullmatch(cells[0]))
+        )
 
     def _keeps(self, line: int, cells: list[str]) -> bool:
         if cells in self.above:
@@ -218,7 +240,8 @@ class _RowCleaner:
             )
             help = "name every column, and put a cell that contains the separator in double quotes"
             raise self._make_error(line, problem, help)
-        if self.has_labels and is_word and (self.is_numbered or _TOTAL.fullmatch(label)):
+        is_summary = _TOTAL.fullmatch(label) or (not self.has_names and _STATISTIC.fullmatch(label))
+        if self.has_labels and is_word and (self.is_numbered or is_summary):
             return self._leave_out("summary row", line, cells)
         return len(cells) >= self.least or self._leave_out("incomplete row", line, cells)
 

@@ -6,12 +6,12 @@ import csv
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from itertools import chain, islice
+from itertools import chain, islice, zip_longest
 
 from spn.core.errors import DataError, SpnError, make_error
 from spn.core.escapes import unescape_cell
 from spn.traces.files import HEAD, Options, Source, decode_head
-from spn.traces.tables.columns import is_known_column
+from spn.traces.tables.columns import is_known_column, parse_header
 from spn.traces.tables.notation import is_number, is_value
 from spn.traces.tables.sheet import TOP_ROWS, Report, Row, Sheet, find_header, separate_header
 
@@ -19,18 +19,32 @@ _SEPARATORS = "\t;|,"  # The earlier ones are less likely to be part of a cell.
 _BLANKS = " "  # as a separator, any run of them
 _WHOLE_LINE = "\n"
 _RULE = re.compile(r"[-=:+| \t]*(?:--|==|\|)[-=:+| \t]*|\s*```\w*")
+_UNDERLINES = re.compile(r" *-{2,}( +-{2,})+ *")
 _LONGEST_NAME = 60  # characters, and words
 _MAX_WORDS = 4
 
 
+def _preview(head: bytes) -> list[list[str]] | None:
+    """Return the first rows of a file, or None if it is binary, JSON or XML."""
+    text = decode_head(head[: HEAD + 1])
+    if not text or text.lstrip()[:1] in ("{", "<"):
+        return None
+    return _Splitter(text.splitlines()[: 2 * TOP_ROWS], "", lambda *_: None).preview()
+
+
+def has_column_of_durations(head: bytes) -> bool:
+    """Detect a regular table with a unit in a heading, even if its cells quote a log."""
+    titles, *body = _preview(head) or [[]]
+    is_header = all(map(_is_name, titles)) and not _have_numbers(titles)
+    is_regular = all(len(cells) == len(titles) > 1 for cells in body[:-1])
+    return is_header and is_regular and any(column.scale for column in parse_header(titles))
+
+
 def recognises(head: bytes) -> bool:
     """Detect a table by numbers alone, a known column name, or names above values."""
-    text = decode_head(head[: HEAD + 1] if len(head) > HEAD else head)
-    lines = text.splitlines()[: 2 * TOP_ROWS]
-    if not lines or text.lstrip()[:1] in ("{", "[", "<"):
+    rows = _preview(head)
+    if rows is None:
         return False
-    splitter = _Splitter(lines, "", lambda *_: None)
-    rows = splitter.preview()
     if not rows:
         return True  # only comments, or an open quote: reading reports this
     position = find_header(rows)
@@ -39,11 +53,14 @@ def recognises(head: bytes) -> bool:
     titles, *body = rows[position:]
     regular = sum(len(cells) == len(titles) and any(map(is_value, cells)) for cells in body)
     is_known = any(is_known_column(title) and _is_name(title) for title in titles)
-    has_numbers = any(map(is_number, " ".join(titles).split()))
     is_header = is_known or (len(titles) > 1 and not body)
-    if position == 0 and is_header and all(map(_is_name, titles)) and not has_numbers:
+    if position == 0 and is_header and all(map(_is_name, titles)) and not _have_numbers(titles):
         return True
     return 2 * regular > len(body) and (is_known or all(map(_is_name, titles)) or regular >= 10)
+
+
+def _have_numbers(titles: Sequence[str]) -> bool:
+    return any(map(is_number, " ".join(titles).split()))
 
 
 def _is_name(text: str) -> bool:
@@ -78,6 +95,9 @@ class _Splitter:
         self.comment = re.compile(r"#(?!\w)" if 2 * labels >= len(top) else r"#(?!N/A)")
         self.header_line = 0  # of a header that looks like a comment
         self.separator = _WHOLE_LINE
+        # Where each column begins, if its heading is underlined, as by Slurm and SQL Server.
+        underlines = next(filter(_UNDERLINES.fullmatch, top[:TOP_ROWS]), "")
+        self.starts = [0, *(gap.end() - 1 for gap in re.finditer("- +-", underlines))]
         self._choose_separator()
         rows = self.preview()
         if rows and find_header(rows) is None:
@@ -143,19 +163,31 @@ class _Splitter:
                 elif _RULE.fullmatch(line) or line.startswith("sep="):
                     continue
             if separator == _BLANKS:
-                cells = re.split(r"(?<!\d-\d\d)\s+|\s+(?!\d\d?:\d\d)", line.strip())
-            elif '"' in line:
-                cells = split_quoted(number, line)
+                cells = self._split_aligned(line)
+            elif separator == "|":
+                cells = _strip_markdown(line, split_quoted(number, line.replace("\\|", "¦")))
             else:
-                cells = line.split(separator)
-            if separator == "|":  # Markdown has borders and emphasis.
-                cells = [cell.strip().strip("*`") for cell in cells[line.lstrip()[:1] == "|" :]]
-                del cells[len(cells) - (line.rstrip()[-1:] == "|" == line.lstrip()[:1]) :]
+                cells = split_quoted(number, line) if '"' in line else line.split(separator)
             if "'" in line:
                 cells = list(map(unescape_cell, cells))
             if any(cells := list(map(str.strip, cells))):
                 commas = len(cells) - 1
                 yield number, cells
+
+    def _split_aligned(self, line: str) -> list[str]:
+        # A cell that is wider than its underline has shifted the others.
+        if len(self.starts) > 1 and all(
+            line[start - 1 : start] in " " for start in self.starts[1:]
+        ):
+            return [line[start:end] for start, end in zip_longest(self.starts, self.starts[1:])]
+        return re.split(r"(?<!\d-\d\d)\s+|\s+(?!\d\d?:\d\d)", line.strip())  # not in a timestamp
+
+
+def _strip_markdown(line: str, cells: list[str]) -> list[str]:
+    """Remove the borders of a row, and the emphasis in its cells."""
+    if line.lstrip().startswith("|"):
+        cells = cells[1 : -1 if line.rstrip().endswith("|") else None]
+    return [cell.strip().strip("*`") for cell in cells]
 
 
 def _make_quote_reader(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
@@ -12,7 +13,7 @@ from spn.core.arrays import Ints
 from spn.core.errors import DataError, make_error
 from spn.core.grouping import group_pairs
 from spn.traces.errors import advise_option, make_meaning_error
-from spn.traces.labels import UNITS
+from spn.traces.labels import CELL_UNITS, UNITS
 from spn.traces.records import NO_TIME
 from spn.traces.statistics import differentiate_total
 from spn.traces.tables.cells import Series, parse_durations, parse_floats
@@ -23,6 +24,8 @@ from spn.traces.tables.notation import Content
 from spn.traces.tables.roles import Roles, Sample
 
 Loaded = Mapping[Column, Series]
+
+_MIN_SUMMED = 8  # Fewer rows can add up to the last by chance.
 
 
 class Times(NamedTuple):
@@ -54,11 +57,27 @@ def read_times(sample: Sample, meaning: Meaning, roles: Roles, loaded: Loaded) -
     sheet = sample.sheet
     scales = [find_scale(column, sheet.options, sheet.path) for column in meaning.columns]
     _check_units(sample, meaning.columns[0], roles.start, scales[0])
+    if roles.unit and scales == [None] and set(sample.texts[roles.unit]) <= CELL_UNITS.keys():
+        cells = zip(series[0].texts, loaded[roles.unit].texts, strict=True)
+        series = [replace(series[0], texts=[text and f"{text} {unit}" for text, unit in cells])]
     durations = np.column_stack(list(map(parse_durations, series, scales)))
+    if _ends_with_total(durations) and not roles.operation:
+        sheet.report("sum of the other rows, left out", f"line {series[0].lines[-1]}")
+        return Times(rows[:-1], durations[:-1])
     if roles.start is None or len(series) > 1:
         return Times(rows, durations)
     return Times(
         rows, durations, parse_durations(loaded[roles.start], roles.start.scale or scales[0])
+    )
+
+
+def _ends_with_total(durations: Ints) -> bool:
+    """Detect a total by its value, since its label may be missing or in any language."""
+    sums = durations.clip(min=0).sum(axis=1, dtype=float)
+    return (
+        len(sums) > _MIN_SUMMED
+        and sums[-1] > 0
+        and math.isclose(sums[-1], sums[:-1].sum(), rel_tol=1e-3)
     )
 
 

@@ -51,6 +51,12 @@ SAME = {
     "Markdown without borders": table("```\nid | talk_s\n--- | ---", "{i} | {s}", "```\n"),
     "MySQL": table("+--+--+\n| id | talk_s |\n+--+--+", "| {i} | {s} |", "+--+--+\n"),
     "aligned": table("JobID   Submit   Elapsed\n----- ------ -------", "{i}  2026-03-13 09:00:00   {c}"),
+    "underlined": table("id note       Elapsed\n-- ----- ------------", "{i:2} a b       {c}").replace("7 a b", "7    "),
+    "escaped bar": table("| id | note | talk_s |", r"| {i} | a \| b | {s} |"),
+    "other units in the row": table("id,talk,hold,temp\nno.,s,,°C", "{i},{s},3,20"),
+    "title in brackets": table("[Report]\nid,talk_s", "{i},{s}"),
+    "column of units": table("id,duration,unit", "{i},{ms},ms"),
+    "messages of a log": table("level,message,duration_ms", "INFO,step {i} took 1 s,{ms}"),
     "NumPy header": table("# id talk_s", "{i} {s}"),
     "number sign": table("#,talk_s", "{i},{s}"),
     "ticket numbers": table("ticket,talk_s", "#10{i},{s}"),
@@ -75,7 +81,16 @@ def test_same_durations(tmp_path, name):
 
 
 @pytest.mark.parametrize(
-    "footer", ["Total,9000", "Mean,12\nMax,99", "Exported by Ann,", "(40 rows)"]
+    "footer",
+    [
+        "Total,9000",
+        "Mean,12\nMax,99",
+        "Exported by Ann,",
+        f"Gesamt,{SECONDS.sum()}",
+        ",12",
+        "Average talk time,12",
+        "(40 rows)",
+    ],
 )
 @pytest.mark.parametrize("label", ["{i}", "T{i}"])
 def test_rows_below_the_data_are_reported(tmp_path, footer, label):
@@ -158,6 +173,7 @@ def test_what_settles_a_reading(tmp_path, text, options, expected):
         ("latency_min,latency_max\n1,2\n", "which column"),
         ("Daily report\nid,calls per day\n1,2\n2,3\n", "is a rate"),
         ("latency_ms,count\n100,700\n200,200\n", "--counts count"),
+        ("latency_ms,Anzahl\n100,700\n200,200\n400,3\n", "--counts Anzahl"),
         (table("unit,time_h", "{i},1{i:02}"), r"keeps rising.*\n.*--column time_h"),
     ],
 )
