@@ -22,7 +22,7 @@ from spn.sgd.prediction.advice import Simulate
 from spn.sgd.prediction.basis import Basis
 from spn.sgd.prediction.findings import Cause
 from spn.sgd.prediction.fitting import OVERLOAD_FACTOR
-from spn.sgd.prediction.losses import TOLERANCE, Loss, is_timed, waits_for_slowest
+from spn.sgd.prediction.losses import TOLERANCE, Loss, find_timed_rate, waits_for_slowest
 from spn.sgd.prediction.priors import Prior
 
 RECORD = "spn record on all ranks"
@@ -46,7 +46,7 @@ def list_causes(basis: Basis, worst: Loss, simulate: Simulate) -> tuple[Cause, .
     causes: list[Cause] = []
     for prior in worst.fitted.slopes:
         is_server = prior.name == "update" and prior.shape == "guessed"
-        is_link = prior.name.endswith("bandwidth") and not is_timed(basis.given, prior)
+        is_link = prior.name.endswith("bandwidth") and not find_timed_rate(basis.given, prior)
         is_link &= not basis.evidence.times_links
         if (is_link or is_server) and (demands := _bound_demand(basis, worst, prior, simulate)):
             causes += _describe_resource(worst, prior, *demands)

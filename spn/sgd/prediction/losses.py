@@ -17,7 +17,7 @@ from spn.core.immutable import immutable
 from spn.experiments.runner import Context
 from spn.lang.overrides import Params, Setting
 from spn.sgd.mechanism import Trait
-from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.inputs import SLOW_LINK_LIMIT, Inputs
 from spn.sgd.model.scenario import TrainingPlan, list_paces, local_time, read_values, try_plans
 from spn.sgd.prediction.intervals import Z
 from spn.sgd.prediction.posterior import CalibratedInputs, FittedRun
@@ -165,7 +165,7 @@ def weigh_evidence(
             factor, losses = _absorb_first_loss(inputs, losses)
     minor = MINOR_SHARE * max(loss.seconds for loss in losses)
     links = [prior for prior in runs[0].slopes if prior.is_rate]
-    has_timed_links = bool(links) and all(is_timed(inputs, link) for link in links)
+    has_timed_links = bool(links) and all(find_timed_rate(inputs, link) for link in links)
     return Evidence(
         losses=tuple(replace(loss, minor=minor) for loss in losses),
         compute_factor=factor,
@@ -217,12 +217,18 @@ def waits_for_slowest(plan: TrainingPlan) -> bool:
     return Trait.ASYNCHRONOUS not in traits or Trait.SLACK in traits
 
 
-def is_timed(inputs: Inputs, link: Prior) -> bool:
-    """Return whether a benchmark or a trace shows the rate of a link."""
+def find_timed_rate(inputs: Inputs, link: Prior) -> float | None:
+    """Return the rate that a benchmark or a trace shows for the link of the runs, if any does."""
+    if inputs.slow_link and inputs.slow_link[0] == link.name:
+        return inputs.slow_link[1]
     level = inputs.cluster.levels.get(link.name.removesuffix("bandwidth"))
-    if level and level.origin in ("measured", "estimated") and not link.is_nominal:
-        return True
-    return bool(inputs.slow_link and link.name in inputs.slow_link)
+    if level is None or level.origin not in ("measured", "estimated"):
+        return None
+    if link.name == "bandwidth" and inputs.may_be_local():
+        return None
+    # A given rate that is far below the measured one describes another network.
+    is_other = link.is_nominal and link.stated < SLOW_LINK_LIMIT * level.bandwidth
+    return None if is_other else level.bandwidth
 
 
 def _has_single(inputs: Inputs, runs: Sequence[Loss | FittedRun]) -> bool:
@@ -257,10 +263,8 @@ def _list_changes(
 
 def _find_known_rate(inputs: Inputs, link: Prior, fitted: float) -> float:
     """Return the lowest rate for which there is other evidence than step times."""
-    if inputs.slow_link and inputs.slow_link[0] == link.name:
-        link = replace(link, stated=inputs.slow_link[1])
-    elif link.shape == "measured":
+    if link.shape == "measured":
         return link.compute_value(Z)
-    elif link.shape == "guessed" and link.name == "bandwidth":
+    if link.shape == "guessed" and link.name == "bandwidth":
         return FAR_FASTER * fitted
-    return link.stated
+    return min(link.stated, find_timed_rate(inputs, link) or link.stated)

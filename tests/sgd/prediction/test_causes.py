@@ -203,3 +203,21 @@ def test_a_run_that_the_model_cannot_reproduce_has_no_bottleneck():
     prediction = predict(**SLOW_DEVICE | {"params": SLOW_DEVICE["params"] | {"exact": "all"}})
     assert prediction.breakdowns[0].bottleneck == "unknown"
     assert "one slow device" in list_causes(prediction)
+
+
+def write_benchmark(folder, bits_per_second):
+    start = {"version": "iperf 3.12", "test_start": {"protocol": "TCP"}}
+    end = {"sum_received": {"bits_per_second": bits_per_second}}
+    (file := folder / "link.json").write_text(json.dumps({"start": start, "end": end}))
+    return file
+
+
+def test_a_benchmark_rules_out_the_link(tmp_path):
+    prediction = predict(traces=write_benchmark(tmp_path, 94e9), **SLOW_DEVICE)
+    assert list(list_causes(prediction)) == ["one slow device", "a slow data loader"]
+
+
+def test_a_benchmark_shows_a_slow_link(tmp_path):
+    prediction = predict(traces=write_benchmark(tmp_path, 12e9), **SLOW_DEVICE)
+    assert prediction.breakdowns[0].bottleneck == "network" and not prediction.causes
+    assert "Found: a measurement of the link shows 12 Gbit/s" in str(prediction)
