@@ -18,7 +18,7 @@ STORED = Path(__file__).parents[1] / "data/stored"
 def test_a_recording_keeps_its_trace_steps_and_facts(spn: Run) -> None:
     steps = json.loads(spn("trace", STORED / "recording", "--json").out)["steps"]
     assert steps["count"] == 2 and len(steps["left_out"]) == 1  # The first is a warm-up.
-    recording = read_recording([STORED / "recording/rank0.pt.trace.json.gz"])
+    recording = read_recording(STORED / "recording/rank0.pt.trace.json.gz")
     with open(STORED / "recording/rank0.steps.csv") as table:
         times = [float(row["duration_s"]) for row in csv.DictReader(table)]
     assert np.isin(recording.times, times).all() and len(recording.times) > 0.9 * len(times)

@@ -16,7 +16,7 @@ CASES += sorted(f"../planning/{f.parent.name}" for f in FOLDER.glob("../planning
 AMBIGUOUS = {
     "../planning/global-batch-in-tokens": [],
     "../planning/log-with-global-batch": ["--layout=data=8"],
-    "../planning/log-of-accumulated-steps": ["-p", "accumulation=8"],
+    "../planning/log-of-accumulated-steps": ["--layout=data=1", "-p", "accumulation=8"],
 }
 
 

@@ -20,7 +20,7 @@ import numpy as np
 
 from spn.core.arrays import Floats, Ints
 from spn.core.expr.dimensions import TIME
-from spn.core.formatting import format_memory, format_seconds, quantity
+from spn.core.formatting import format_memory, format_seconds, format_time, quantity
 from spn.core.immutable import immutable
 from spn.core.note import Note
 from spn.sgd.hardware.network import Level
@@ -164,6 +164,16 @@ class Timers:
     def wait(self) -> float:
         """The seconds for which a step waits for the data loader, or 0 if that keeps up."""
         return self.loading if self.loading and self.loading >= MIN_LOADER_WAIT * self.step else 0.0
+
+    def describe(self) -> str:
+        """List the timed parts of a step, or return "" if there are none."""
+        parts = {
+            "loader": self.loading,
+            "optimizer": self.update,
+            "communication": self.communication,
+        }
+        timed = [f"{name} {format_time(x)}" for name, x in parts.items() if x is not None]
+        return f"{', '.join(timed)} in a step of {format_time(self.step)}" if timed else ""
 
 
 @immutable(kw_only=True, eq=False)

@@ -31,7 +31,7 @@ Bounds = dict[TrainingPlan, tuple[float, float]]
 def bound_plans(basis: Basis, outcomes: Mapping[TrainingPlan, Outcome], context: Context) -> Bounds:
     """Return the shortest and the longest step of each plan for which the causes disagree."""
     losses = basis.evidence.losses
-    waiting = {p: times for p in outcomes if (times := _bound_loader(basis, p, outcomes[p]))}
+    waiting = {p: ends for p in outcomes if (ends := _bound_loader(basis, p, outcomes[p]))}
     if not losses:
         return waiting
     beyond = [p for p in outcomes if losses[-1].is_significant and _is_beyond(basis, p)]
@@ -47,8 +47,8 @@ def bound_plans(basis: Basis, outcomes: Mapping[TrainingPlan, Outcome], context:
         times += _keep_turns(basis, plan, outcome)
         if times and all(time > 0 for time in times):  # A model may lack a computing time.
             bounds[plan] = min(times) / MARGIN, max(times) * MARGIN
-    for plan, ends in waiting.items():
-        bounds[plan] = min(ends + bounds.get(plan, ends)), max(ends + bounds.get(plan, ends))
+    for plan, own in waiting.items():
+        bounds[plan] = min(own + bounds.get(plan, own)), max(own + bounds.get(plan, own))
     return bounds
 
 

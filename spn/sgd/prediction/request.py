@@ -248,8 +248,8 @@ def _require_logged_size(job: Profile | None) -> None:
     if job and job.lacks_size and not job.recording.facts:
         message = f"{job.path} does not say on how many devices it ran"
         help = (
-            'give their number as --layout data=N, or layout="data=N" in Python. For one device, '
-            "give --layout data=1"
+            "its steps contain the communication and the passes of that run, so give its devices "
+            'as --layout data=N, or layout="data=N" in Python. For one device, give --layout data=1'
         )
         raise make_job_error(message, help=help)
 

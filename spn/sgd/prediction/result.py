@@ -305,6 +305,9 @@ class Prediction(ResultTable):
             yield from describe_validation(compared)
         if self.job and self.job.source:
             yield f"Read {self.job.source}"
+            for devices, timers in sorted(self.job.timers.items()):
+                if parts := timers.describe():
+                    yield f"Timers of {self.rows[0]['mechanism']}, {count(devices, 'worker')}: {parts}."
         if self.job and self.count:
             yield _describe_count(self.job.recording, self.count)
         if self.replay:

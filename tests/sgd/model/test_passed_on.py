@@ -229,7 +229,7 @@ def test_export_keeps_the_recorded_step(table: str, mechanism: str, params: dict
     trace = Path(__file__).parents[3] / "examples/plain_trace.json.gz"
     source, detail = (table, "coarse") if params else (trace, "fine")
     options = {"workers": 4, "params": JOB | params, "detail": detail, **QUICK, "precision": 0.01}
-    prediction = spn.predict(source, mechanism=mechanism, **options)
+    prediction = spn.predict(source, layout="data=1", mechanism=mechanism, **options)
     prediction.focus.export("job.spn")
     result = spn.simulate(spn.load("job.spn"), seed=1, precise_for=["steps"])
     # Both sides may have sampling error.

@@ -110,6 +110,7 @@ def test_loader_that_limits_the_larger_run(tmp_path):
     assert breakdown.bottleneck == "data loader"
     assert breakdown.parts["data loader"] == pytest.approx(0.5, rel=0.03)
     assert get_input(prediction, "scaling_loss") < 0.02
+    assert "8 workers: loader 500 ms in a step of 800 ms" in str(prediction)
 
 
 @pytest.mark.heavy
