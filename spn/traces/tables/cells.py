@@ -108,20 +108,22 @@ def _find_stated_mark(texts: Iterable[str]) -> str:
 def find_mark(series: Series) -> str:
     """Return the decimal mark of a column, or raise DataError (E0807) if it is ambiguous."""
     sheet = series.sheet
-    if not any(map("".join(series.texts).__contains__, ".,")):
+    if mark := _MARKS.get(sheet.options.get("decimal", "")):
+        return mark
+    joined = "\n".join(series.texts)
+    # With a fixed number of decimals, 998 would not stand beside 1,057.
+    has_hundreds = re.search(r"\n\d{3}\n", f"\n{joined}\n") is not None
+    expects_points = sheet.is_typed or not (has_hundreds or sheet.separator == ";")
+    has_groups = re.search(r"\.\d{3}\.", joined)  # as in 1.234.567
+    if "," not in joined and ("." not in joined or (expects_points and not has_groups)):
         return "."
-    if mark := _MARKS.get(sheet.options.get("decimal", "")) or _find_stated_mark(series.texts):
+    if mark := _find_stated_mark(series.texts):
         return mark
     row = next((i for i, text in enumerate(series.texts) if any(_list_numbers([text]))), None)
     if row is None:
         return "."
     number = next(iter(_list_numbers([series.texts[row]])))
-    mark = "," if "," in number else "."
-    # With a fixed number of decimals, 998 would not stand beside 1,057.
-    has_hundreds = any(len(text) == 3 and text.isdigit() for text in series.texts)
-    if mark == "," and has_hundreds:
-        return "."
-    if mark == "." and (sheet.is_typed or not (has_hundreds or sheet.separator == ";")):
+    if has_hundreds if "," in number else expects_points:
         return "."
     others = {_find_stated_mark(cells) for _, cells in sheet.sample} - {""}
     if len(others) == 1:

@@ -29,9 +29,11 @@ def with_ranks_and_steps(table: Table, ranks_and_steps: Ints, origin: Origin) ->
     per_record = ranks_and_steps[columns.key]
     visits = _count_visits(per_record, columns)
     keys = np.column_stack([per_record[:, 0], visits, per_record[:, 1]])
-    keys, step = np.unique(keys, axis=0, return_inverse=True)
-    pairs = keys[:, ::2]
-    step = step.reshape(-1)
+    order = np.lexsort(keys.T[::-1])  # np.unique is much slower for rows.
+    is_first = np.diff(keys[order], axis=0, prepend=-2).any(axis=1)
+    pairs = per_record[order[is_first]]
+    step = np.empty(len(keys), dtype=np.int64)
+    step[order] = np.cumsum(is_first) - 1
     start = np.full(len(pairs), 2**62)
     end = np.full(len(pairs), NO_TIME)
     np.minimum.at(start, step, columns.start_ns)
@@ -73,6 +75,9 @@ def _count_visits(ranks_and_steps: Ints, columns: Columns) -> Ints:
         if np.ptp(columns.label[rows]) == 0:  # The clock may start again with the numbers.
             rows = rows[np.argsort(columns.entry[rows])]
         numbers = ranks_and_steps[rows, 1]
+        if (np.diff(numbers) > 0).all():
+            visits[rows] = 1
+            continue
         starts = columns.start_ns[rows].astype(float)
         periods = np.diff(starts[np.sort(np.unique(numbers, return_index=True)[1])])
         pauses = np.diff(starts, prepend=starts[0]) - np.roll(columns.duration_ns[rows], 1)

@@ -36,7 +36,7 @@ def has_column_of_durations(head: bytes) -> bool:
     """Detect a regular table with a unit in a heading, even if its cells quote a log."""
     titles, *body = _preview(head) or [[]]
     is_header = all(map(_is_name, titles)) and not _have_numbers(titles)
-    is_regular = all(len(cells) == len(titles) > 1 for cells in body[:-1])
+    is_regular = all(len(cells) == len(titles) and any(map(is_value, cells)) for cells in body[:-1])
     return is_header and is_regular and any(column.scale for column in parse_header(titles))
 
 
