@@ -190,7 +190,10 @@ def read_runs(
 
 
 def _is_same_recording(job: Profile, other: Profile | None) -> bool:
-    return other is not None and Path(job.path).resolve() == Path(other.path).resolve()
+    if other is None or Path(job.path).resolve() != Path(other.path).resolve():
+        return False
+    # A recording of several ranks has only a name such as "2 files".
+    return os.path.exists(job.path) or job.steps[-1].duration == other.steps[-1].duration
 
 
 def find_changed_passes(plan: TrainingPlan, inputs: Inputs) -> int | None:

@@ -2,7 +2,9 @@
 
 import gzip
 import json
+import shutil
 from collections import Counter
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -79,3 +81,14 @@ def test_the_suffix_of_a_run_does_not_matter(files):
     assert list_runs("runs.json") == [("all-reduce", 8, pytest.approx(0.5))]
     Path("trace.csv").write_bytes(gzip.decompress(TWO[0].read_bytes()))
     assert list_runs("trace.csv") == list_runs(TWO[0])
+
+
+def test_another_recording_with_as_many_files_can_validate(tmp_path):
+    for name in ("ddp_small", "ddp_b25"):
+        (tmp_path / name).mkdir()
+        for file in GLOO.glob(f"{name}_w2_*"):
+            shutil.copy(file, tmp_path / name)
+    predict = partial(spn.predict, tmp_path / "ddp_small", workers=2, detail="coarse", **QUICK)
+    assert predict(validate=tmp_path / "ddp_b25").validation
+    with pytest.raises(DataError, match="cannot validate it"):
+        predict(validate=tmp_path / "ddp_small")
