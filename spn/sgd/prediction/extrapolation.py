@@ -36,10 +36,15 @@ def bound_plans(basis: Basis, outcomes: Mapping[TrainingPlan, Outcome], context:
         return waiting
     beyond = [p for p in outcomes if losses[-1].is_significant and _is_beyond(basis, p)]
     known_shares = _find_known_shares(basis, {p: outcomes[p] for p in beyond}, context)
+    below = [p for p in outcomes if basis.given.tensor < p.workers < losses[0].workers]
+    below = below if losses[0].is_significant else []
+    known_shares |= _find_known_shares(basis, {p: outcomes[p] for p in below}, context)
     bounds = {}
     for plan, outcome in outcomes.items():
         if plan in beyond:
             times = list(_extend_upwards(basis, plan, outcome, known_shares[plan]))
+        elif plan in below:
+            times = list(_shrink_loss(basis, plan, outcome, known_shares[plan]))
         elif plan.workers < losses[0].workers:
             times = list(_extend_downwards(basis, plan, outcome))
         else:
@@ -94,7 +99,7 @@ def _describe_doubt(basis: Basis, plan: TrainingPlan) -> str:
             "devices. To narrow it, add the log of such a run."
         )
     smallest = basis.evidence.losses[0].workers
-    if plan.workers < smallest:
+    if plan.workers < smallest and not basis.evidence.shows_compute:
         cause = f"the runs do not show how much of a step with {smallest} workers is computation"
     elif basis.evidence.worst:
         cause = "the runs do not show why the job loses time, and so how that loss grows"
@@ -168,7 +173,7 @@ def _extend_upwards(
         return
     per_sharer = last.step_time / last.work / before
     if all(x.agrees_with(per_sharer * x.work * min(x.workers, sharers)) for x in others):
-        yield steady * after / before
+        yield _saturate(basis, last, plan, outcome)
     elif smaller := [x for x in others if x.workers < before]:
         # The throughput still rose while time was being lost, so the loss is extended linearly.
         growth = (steady - _scale(smaller[-1], outcome)) / (before - smaller[-1].workers)
@@ -183,9 +188,27 @@ def _interpolate(basis: Basis, plan: TrainingPlan, outcome: Outcome) -> Iterator
     if larger is None or smaller.workers == plan.workers or not larger.is_significant:
         return
     is_same = smaller.plan.mechanism == larger.plan.mechanism == plan.mechanism
-    if is_same and larger.workers <= _count_sharers(basis):
+    sharers = _count_sharers(basis)
+    if is_same and smaller.workers < sharers:
+        yield max(_scale(smaller, outcome), _saturate(basis, larger, plan, outcome))
+    if is_same and larger.workers <= sharers:
         yield _scale(larger, outcome)
-        yield max(_scale(smaller, outcome), _scale(larger, outcome) * plan.workers / larger.workers)
+
+
+def _shrink_loss(
+    basis: Basis, plan: TrainingPlan, outcome: Outcome, known_share: float
+) -> Iterator[float]:
+    """Yield the step if the smallest run's loss has not set in yet, and if a shared resource causes it."""
+    first = basis.evidence.losses[0]
+    known = max(known_share, outcome.efficiency * basis.evidence.compute_factor) * outcome.step_time
+    yield known
+    yield max(known, _saturate(basis, first, plan, outcome))
+
+
+def _saturate(basis: Basis, loss: Loss, plan: TrainingPlan, outcome: Outcome) -> float:
+    """Return the step that a shared resource allows if a run has saturated it."""
+    sharers = _count_sharers(basis)
+    return _scale(loss, outcome) * min(plan.workers, sharers) / min(loss.workers, sharers)
 
 
 def _extend_downwards(basis: Basis, plan: TrainingPlan, outcome: Outcome) -> Iterator[float]:

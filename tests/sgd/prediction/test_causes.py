@@ -128,6 +128,7 @@ def test_the_link_of_workers_that_take_turns_is_a_possible_cause():
 
 
 DL2 = {"size": "102.2 MB", "batch": 1, "global_batch": 32}
+TIMED = {"size": 2e9, "per_node": 8, "compute": 0.3, "bandwidth": 5e10, "local_bandwidth": 3e11}
 CASES = {
     # 179 ms of computation, and 400 MB at 40 Gbit/s without overlap
     "one from larger runs": ({"size": 4e8, "per_node": 4}, {2: 0.259, 4: 0.299}, 1, 0.179),
@@ -145,6 +146,9 @@ CASES = {
     "large loss": ({"size": 1.05e8, "per_node": 8}, {1: 32 / 11.4, 2: 64 / 18.6}, 8, 256 / 22.3),
     "shared loader": ({"size": 1e8, "per_node": 8}, {1: 0.2, 4: 0.25}, 8, 0.5),
     "shared loader between runs": ({"size": 1e8, "per_node": 8}, {1: 0.2, 8: 0.5}, 2, 0.2),
+    "loss that only the larger run has": (TIMED, {16: 0.5}, 2, 0.3),
+    "loss that one node has already": (TIMED, {16: 0.5}, 8, 0.5),
+    "loss that one node has, between runs": (TIMED, {1: 0.3, 16: 0.5}, 8, 0.5),
     "slow device": ({"size": 1e8, "per_node": 8}, {1: 0.2, 2: 0.4}, 8, 0.4),
 }
 SERVER_CASES = {
@@ -170,7 +174,7 @@ def test_the_interval_outside_the_runs_covers_other_causes(name):
     prediction = predict(explain=False, **options)
     step = prediction.rows[0].measures["step_time"]
     assert step.low < seconds < step.high
-    assert "--measured" in prediction.next_measurement
+    assert "--measured" in prediction.next_measurement or step.high < 1.3 * step.low
 
 
 def test_runs_that_scale_keep_a_narrow_interval():
