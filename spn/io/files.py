@@ -170,7 +170,8 @@ class Files(Resolver, Reader):
 
         # The other options of fit(…) do not concern the reader.
         reading = {k: v for k, v in options.items() if k in FILE_OPTIONS["empirical"]}
-        name, mark = reading.pop("name", None), reading.pop("mark", None)
+        name = reading.pop("name", None)
+        mark = reading.pop("mark", None)
         trace, name = read_named(self._find(file), name, reading)
         seconds, label = durations(trace, name, mark)
         if name is None and label != "step" and not has_one_duration(trace):

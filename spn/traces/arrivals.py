@@ -73,7 +73,8 @@ def _measure_dispersion(gaps: Floats) -> tuple[float, float]:
 
 def describe_change(rates: Mapping[int, float]) -> str:
     """Say how the rate changes, and what follows from that."""
-    low, high = min(rates, key=rates.__getitem__), max(rates, key=rates.__getitem__)
+    low = min(rates, key=rates.__getitem__)
+    high = max(rates, key=rates.__getitem__)
     return (
         f"from {number(rates[low], 3)}/h at {low}:00 to {number(rates[high], 3)}/h at {high}:00, so "
         "a single distribution understates the queues"

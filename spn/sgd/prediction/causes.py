@@ -126,7 +126,8 @@ def _describe_resource(worst: Loss, prior: Prior, least: float, most: float) -> 
         need = f"{_format_range(format_time(least), format_time(most))} per gradient"
         yield Cause("a slow server", need, "the server's CPU load", least, most)
         return
-    low, high = 1 / most, 1 / least
+    low = 1 / most
+    high = 1 / least
     name = "a slow network"
     has_server = Trait.SERVER in worst.plan.mechanism.traits
     if prior.name == "local_bandwidth":
@@ -173,7 +174,8 @@ def _suspect_device(basis: Basis, worst: Loss) -> Iterator[Cause]:
         return  # The trace shows the speed of each of them.
     # Its longer computation either adds to the step, or hides the transfers too.
     work = _find_known_work(basis, worst)
-    low, high = 1 + worst.seconds / work, worst.step_time / work
+    low = 1 + worst.seconds / work
+    high = worst.step_time / work
     if not waits_for_slowest(worst.plan):
         if not worst.fits_one_worker or sum(x.is_major for x in basis.evidence.losses) > 1:
             return

@@ -168,7 +168,8 @@ def _extend_upwards(
     if waits_for_slowest(last.plan) or last.fits_one_worker or basis.evidence.losses[0].is_major:
         yield max(steady, known_share * outcome.step_time)
     sharers = _count_sharers(basis)
-    before, after = min(last.workers, sharers), min(plan.workers, sharers)
+    before = min(last.workers, sharers)
+    after = min(plan.workers, sharers)
     if after == before:
         return
     per_sharer = last.step_time / last.work / before
@@ -256,7 +257,8 @@ def _keep_turns(basis: Basis, plan: TrainingPlan, outcome: Outcome) -> Iterator[
         and runs[0].workers < runs[-1].workers < plan.workers
     ):
         return
-    first, last = _scale(runs[0], outcome), _scale(runs[-1], outcome)
+    first = _scale(runs[0], outcome)
+    last = _scale(runs[-1], outcome)
     if math.log(last / first) < SIGNIFICANT_SLOWDOWN * RUN_ERROR:
         values = read_values(basis.inputs, plan)
         updating = plan.workers * values.get("update", 0) / values.get("shards", 1)

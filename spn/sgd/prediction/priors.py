@@ -250,7 +250,8 @@ def _describe_estimated_compute(shape: Transformer, parameter: Parameter) -> Pri
     # However little a layer computes, the host has to launch all its kernels.
     host_limit = math.log(shape.layers * empirical.LAYER_LAUNCH / seconds)
     widening = max(0.0, host_limit - centre - Z * deviation) / 2
-    centre, deviation = centre + widening, deviation + widening / Z
+    centre = centre + widening
+    deviation = deviation + widening / Z
     return Prior(
         "compute", seconds, "guessed", seconds, centre, deviation, parameter, tail=ESTIMATE_TAIL
     )

@@ -240,7 +240,8 @@ class Prediction(ResultTable):
         name, unit = find_rate(self.measures)
         if not row.result:
             return cells | {"step time" if self._is_synchronous else unit: "failed"}
-        rate, step = row.measures[name], row.measures["step_time"]
+        rate = row.measures[name]
+        step = row.measures["step_time"]
         if self._is_synchronous:
             cells["step time"] = format_time(step.value)
             cells[_INTERVAL_COLUMN] = f"{format_time(step.low)} to {format_time(step.high)}"

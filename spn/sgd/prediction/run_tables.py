@@ -172,7 +172,8 @@ def _find_workers(columns: list[Series]) -> Series:
         problem = "no column for the number of workers" if not names else "repeated columns"
         raise _make_header_error(columns, problem if columns[0].texts else "no rows")
     workers = by_title["workers" if "workers" in names else names[0]]
-    path, title = workers.sheet.path, workers.column.text
+    path = workers.sheet.path
+    title = workers.column.text
     help = "give the number of all devices in a column named workers"
     for name in names:
         if title != "workers" and by_title[name].texts != workers.texts:

@@ -171,7 +171,8 @@ def add_interval(
     outcome = intervals.summarise_result(inputs, plan, result)
     simulated = result.measures["steps"]
     ends = *_find_interval(basis, plan, simulated, outcome, effects), *bounds
-    shortest, longest = min(ends), max(ends)
+    shortest = min(ends)
+    longest = max(ends)
     applied_share = simulated.value / get_pace(result)
     paces = plan.workers / longest, plan.workers / shortest if shortest else math.inf
     rates = applied_share * paces[0], applied_share * paces[1]
@@ -408,7 +409,8 @@ def _summarise(plan: TrainingPlan, row: Row, inputs: Inputs) -> str:
 def _describe_speed(measures: Mapping[str, Estimate]) -> str:
     """Lead with the step time if the workers share their steps, and else with their throughput."""
     name, unit = find_rate(measures)
-    rate, step = measures[name], measures["step_time"]
+    rate = measures[name]
+    step = measures["step_time"]
     total = f"{format_amount(rate.value)} {unit} in total"
     per_step = f"{format_time(step.value)} per step"
     if not (iterations := measures.get("iterations_per_second")):

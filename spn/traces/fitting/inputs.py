@@ -125,7 +125,8 @@ def _select_from_frame(frame: Any, name: str | None, options: Options) -> Select
         if not match_columns(header, name):
             help = suggest(str(name), [column.text for column in header])
             raise make_error(DataError, "E0804", f"{_FRAME} has no column {name!r}", help=help)
-        options, name = {**options, "column": name}, None
+        options = {**options, "column": name}
+        name = None
     named = match_columns(header, options["column"]) if "column" in options else header
     if len(named) == 1:
         (column,) = named

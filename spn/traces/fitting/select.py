@@ -236,7 +236,8 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
         "fit",
     )
     if isinstance(censored, str):
-        reading["censored"], censored = censored, None
+        reading["censored"] = censored
+        censored = None
     if censored is not None and isinstance(durations, Trace | str | os.PathLike):
         message = "censored cannot be matched with a trace, whose records are sorted by time"
         help = "name the column of a table, or pass an array or a DataFrame"

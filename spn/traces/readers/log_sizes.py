@@ -143,7 +143,8 @@ def _find_conflict(statements: Sequence[Statement], steps: Ints, devices: int) -
             if earlier.size != statement.size and not is_of_process:
                 return [earlier, statement]
         # A machine may have fewer devices than the run, but not more.
-        world, gpus = largest.get("world"), own.get("gpus")
+        world = largest.get("world")
+        gpus = own.get("gpus")
         if world and gpus and "world" not in own and gpus.size > world.size:
             return [world, gpus]
     return []

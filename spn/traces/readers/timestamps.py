@@ -112,7 +112,8 @@ def compare_with_clock(
         if math.isclose(stated, total, rel_tol=CLOCK_TOLERANCE, abs_tol=resolution):
             return ClockCheck(is_confirmed=bool(total > MIN_SPAN))
     steady = _select_steady(intervals, expected, gaps, rows, resolution)
-    stated, elapsed = expected[steady].sum(), intervals[steady].sum()
+    stated = expected[steady].sum()
+    elapsed = intervals[steady].sum()
     # Each stretch of consecutive intervals has its own rounding error.
     rounding = resolution * math.sqrt((steady & ~np.roll(steady, 1)).sum())
     error = stated * _estimate_sampling_error(seconds[steady], gaps[steady])

@@ -75,7 +75,8 @@ def find_meaning(sample: Sample) -> Meaning:
     text = sample.sheet.options.get("column")
     if text is None:
         return _guess(sample)
-    header, path = sample.header, sample.sheet.path
+    header = sample.header
+    path = sample.sheet.path
     if not match_columns(header, text):
         if diff := _DIFF.fullmatch(text):
             return _take_differences(sample, find_column(header, diff[1].strip("'\" "), path))

@@ -84,7 +84,8 @@ def _find_timers(sample: Sample, meaning: Meaning) -> dict[Column, tuple[str, in
     timers = {}
     for column in sample.header:
         has_time = column.scale or parse_label(column.text).role is Role.TIME
-        kind, scale = classify_part(column.base), column.scale or default
+        kind = classify_part(column.base)
+        scale = column.scale or default
         if kind and scale and has_time and column not in meaning.columns:
             timers[column] = kind, scale
     return timers
@@ -227,7 +228,8 @@ def _add_records(
     durations = times.durations.ravel()
     series = [loaded[column] for column in meaning.columns]
     for entry in np.flatnonzero(durations <= 0).tolist():
-        name, row = names[operations[entry]], rows[entry]
+        name = names[operations[entry]]
+        row = rows[entry]
         problem = "negative duration"
         if durations[entry] == 0:
             problem = ZERO_DURATION

@@ -136,7 +136,8 @@ class _Splitter:
         for number, line in enumerate(self.top, 1):
             if line.strip() and not self.comment.match(line.lstrip()):
                 return
-            self.header_line, previous = number, self.header_line
+            previous = self.header_line
+            self.header_line = number
             titles = next(iter(self.preview()))
             is_header = len(titles) == width and (width > 1 or is_known_column(titles[0]))
             if not (is_header and line.strip() and all(map(_is_name, titles))):

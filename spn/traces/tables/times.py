@@ -95,7 +95,8 @@ def _check_units(sample: Sample, column: Column, start: Column | None, scale: in
 
 def _read_clock(sample: Sample, series: Series) -> Ints:
     """Parse points in time other than dates."""
-    column, sheet = series.column, sample.sheet
+    column = series.column
+    sheet = sample.sheet
     scale = sample.find_unix_scale(column) or find_scale(column, sheet.options, sheet.path)
     if sample.contents[column] is Content.CLOCK and sample.has_timestamps(column):
         scale = scale or UNITS["h"]
