@@ -65,6 +65,8 @@ MIN_AGREEMENT = 0.8
 # An initial step is warm-up if it exceeds this multiple of the median of later steps. A smaller
 # excess may be ordinary variation, which a model should keep.
 WARMUP_RATIO = 2.0
+# A time within this factor of the usual one is neither warm-up nor a pause. The value is a judgement.
+MIN_SLOWDOWN = 1.1
 MISSING_KERNELS = "step that lacks kernels, left out"
 MISSING_TRANSFERS = "step that lacks transfers, left out"
 # If no mark ends the last step, it may lack its end. It needs this fraction of the shortest other step.
@@ -642,17 +644,19 @@ def _list_recordings(boundaries: _Boundaries, ranks: Ints) -> list[Ints]:
     return [run for run in np.split(order, new) if len(run)]
 
 
-def count_warmup(duration: Ints) -> int:
+def count_warmup(duration: Ints, interval: float = 1) -> int:
     """Count initial steps longer than all later steps and than twice their median.
 
     Of the durations 9, 3, 1, 1, 1, the first two are warm-up. Of 3, 1, 1, 3, 1, none is, since a
-    slow step that recurs belongs to the job.
+    slow step that recurs belongs to the job. If each duration stands for an `interval` of several
+    steps, their mean dilutes a slow one, so a smaller excess suffices.
     """
+    ratio = max(MIN_SLOWDOWN, 1 + (WARMUP_RATIO - 1) / interval)
     # Three steps remain, but of only three, a slow first one would dominate the mean.
     limit = 1 if len(duration) == 3 else max(0, len(duration) - 3)
     for i in range(limit):
         rest = duration[i + 1 :]
-        if not (duration[i] > WARMUP_RATIO * np.median(rest) and duration[i] > rest.max()):
+        if not (duration[i] > ratio * np.median(rest) and duration[i] > rest.max()):
             return i
     return limit
 

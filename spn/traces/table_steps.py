@@ -199,7 +199,8 @@ def _add_up(trace: Trace, own: Flags, main: Flags, names: list[str], warmup: int
     numbers = np.append(trace.mark_number, -1)[marks]
     is_numbered = bool(numbers.min() >= 0 and (np.diff(numbers) > 0).all())
     numbers = numbers if is_numbered else np.arange(len(marks))
-    first = count_warmup(times.sum(axis=0)) if warmup is None else min(warmup, len(marks))
+    interval = float(np.median(np.diff(numbers))) if len(numbers) > 1 else 1
+    first = count_warmup(times.sum(axis=0), interval) if warmup is None else min(warmup, len(marks))
     rank = int(trace.rank[own][0])
     part = int(trace.part[own][0])
     compute, update = times[:, first:]

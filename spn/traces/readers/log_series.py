@@ -11,6 +11,7 @@ import numpy as np
 
 from spn.core.arrays import Flags, Floats
 from spn.core.errors import DataError, make_error
+from spn.core.formatting import count, format_time
 from spn.traces.labels import UNITS
 from spn.traces.readers.log_facts import Facts
 from spn.traces.readers.log_formats import DURATIONS, STEP_NUMBER, Timer, parse_number
@@ -30,13 +31,14 @@ from spn.traces.statistics import (
     differentiate_total,
     is_running_total,
 )
-from spn.traces.steps import count_warmup
+from spn.traces.steps import MIN_SLOWDOWN, WARMUP_RATIO, count_warmup
 from spn.traces.tables.columns import MAX_TIME_NS
 
 PATTERN_HELP = 'give a --pattern such as "step {step} took {time}{unit}"'
 MAX_LISTED = 8
 _MEAN_ROUNDING = 1e-3  # seconds, to which timm and PyTorch's examples print a running mean
 _PER_DEVICE = "batch size that may be per device, read as global"
+_PAUSED = "time that includes an evaluation or a checkpoint, left out"
 _SMOOTHED = "smoothed step time, which understates the variance"
 
 
@@ -191,8 +193,6 @@ class Series:
 
     def _read_seconds(self, clock: Floats) -> Floats:
         fields = self.first.fields
-        # Users edit the training loop of nanoGPT, unlike that of a framework.
-        may_be_total = not self.timer.is_known_format or self.timer.name == "nanoGPT"
         values = np.array([line.read_seconds() for line in self.lines])
         if np.isnan(values).all():
             return self._time_by_clock(clock) if self.is_numbered else values
@@ -200,6 +200,13 @@ class Series:
             self._report(_PER_DEVICE, f"{self.first.batch:g}")
         if "clock" in fields:  # A bar's rate includes an evaluation that has just ended.
             return self._drop_pauses(values)
+        return self._drop_stated_pauses(self._convert_to_steps(values))
+
+    def _convert_to_steps(self, values: Floats) -> Floats:
+        """Return the time of one step, where the lines state sums of several."""
+        fields = self.first.fields
+        # Users edit the training loop of nanoGPT, unlike that of a framework.
+        may_be_total = not self.timer.is_known_format or self.timer.name == "nanoGPT"
         if "interval" in fields:
             return values / np.where(self.gaps > 0, self.gaps, math.nan)
         if self.timer.name == "tf_cnn_benchmarks":  # The rate is the mean since the first step.
@@ -232,6 +239,25 @@ class Series:
         if not len(others):
             return seconds
         return np.where(self.paused & (seconds > np.quantile(others, 0.9)), math.nan, seconds)
+
+    def _drop_stated_pauses(self, seconds: Floats) -> Floats:
+        """Leave out and report the times that are far longer than usual after a mentioned pause.
+
+        Unlike a clock, a timer may exclude the pause, so a time that is merely long stays.
+        """
+        others = seconds[~self.paused & (seconds > 0)]
+        if len(others) < 2:  # The first line may be the only one that follows no such message.
+            return seconds
+        # The upper decile allows for slow steps that recur without a pause.
+        usual, slow = np.quantile(others, [0.5, 0.9], method="lower")
+        ratio = MIN_SLOWDOWN if len(others) >= 10 else WARMUP_RATIO  # Fewer show no decile.
+        is_pause = self.paused & (seconds > max(ratio * slow, slow + 3 * (slow - usual)))
+        is_pause[0] = False  # The settings above it mention evaluations, and it counts as warm-up.
+        if is_pause.any():
+            lines = count(int(is_pause.sum()), "line")
+            typical = format_time(float(np.median(seconds[is_pause])))
+            self._report(_PAUSED, f"{typical} in {lines}, and {format_time(usual)} in the others")
+        return np.where(is_pause, math.nan, seconds)
 
     def _find_question(self) -> str:
         if "validated" in self.first.fields:
