@@ -52,7 +52,10 @@ class FitDurations(TableCommand):
         "mass"
     )
     censored: Annotated[
-        str | None, option("Column with 1 for right-censored durations.", "NAME")
+        str | None,
+        option(
+            "Column with 1 for right-censored durations, or a condition: Status=Running.", "NAME"
+        ),
     ] = None
     bootstrap: Annotated[
         int | None, option("Print parameter intervals from N replicates.", "N")
@@ -79,7 +82,12 @@ class FitDurations(TableCommand):
             require_durations(trace)
             flags = [self.typed[n] for n in (*FIT_OPTIONS, "bootstrap", "plot") if n in self.typed]
             is_single = has_one_duration(trace)
-            if not flags and not (is_single and self.typed.keys() & {"column", "where", "counts"}):
+            is_chosen = len(trace.operations) > 1 or self.typed.keys() & {
+                "column",
+                "where",
+                "counts",
+            }
+            if not flags and not (is_single and is_chosen):
                 return self._list_contents(trace)
             if not is_single:
                 message = f"{flags[0]} needs --name: {path} has {count(len(trace.operations), 'operation')}"
@@ -135,8 +143,8 @@ class FitDurations(TableCommand):
         for problem in trace.problems:
             print_note(str(problem))
         name, what = (
-            (operations[0]["name"] if len(operations) == 1 else trace.about["matched"], "it")
-            if has_one_duration(trace) and not phases
+            (operations[0]["name"], "it")
+            if len(operations) == 1 and not phases
             else ("NAME", "one of them")
         )
         print_blocks(

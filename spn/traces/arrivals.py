@@ -7,41 +7,66 @@ from collections.abc import Iterator, Mapping
 import numpy as np
 
 from spn.core.arrays import Floats, Ints
-from spn.core.formatting import number
+from spn.core.formatting import count, number
 from spn.traces.labels import UNITS
 
 HOUR = UNITS["h"]
+DAY = 24 * HOUR
 SIGNIFICANCE = 0.001
-MIN_VARIATION = (
-    0.05  # coefficient of variation of the hourly rates, below which queues hardly differ
-)
-MIN_PER_DAY = (
-    10  # At this mean, a day without arrivals has a probability of 5e-5, so it was closed.
-)
+MIN_VARIATION = 0.05  # of the hourly rates, below which the queues hardly differ
+MIN_PER_DAY = 10  # At this mean, a day without arrivals has a probability of 5e-5.
+QUIET_ERRORS = 4  # standard errors by which a quiet day is below a usual one
 MIN_EXPECTED = 2  # arrivals in each hour of the day, for the chi-squared approximation
 _PER_LINE = 12
+
+
+def find_busy_days(arrivals: Ints) -> Ints:
+    """Return the days that are not closed or quiet, as weekends may be.
+
+    A quiet day has under half the arrivals of a usual one, which is more than chance explains.
+    """
+    day = arrivals // DAY
+    counts = np.bincount(day - day[0])
+    usual = np.median(counts[day - day[0]])  # as an arrival sees it
+    gaps = np.diff(arrivals)[np.diff(day) == 0]
+    error = np.sqrt(usual * _measure_dispersion(gaps / HOUR)[0]) if gaps.any() else np.inf
+    is_quiet = counts < min(usual / 2, usual - QUIET_ERRORS * error)
+    is_closed = (counts == 0) & (len(arrivals) >= MIN_PER_DAY * len(counts))
+    return np.asarray(day[0] + np.flatnonzero(~is_quiet & ~is_closed))
+
+
+def describe_quiet_days(arrivals: Ints) -> str:
+    """Say how the days differ, or return "". The first and the last may be incomplete."""
+    day = arrivals // DAY
+    inner = np.arange(day[0] + 1, day[-1])
+    busy = np.isin(inner, find_busy_days(arrivals))
+    if busy.all() or not busy.any():
+        return ""
+    counts = np.bincount(day - day[0])[1:-1]
+    high, low = (number(counts[days].mean(), 3) for days in (busy, ~busy))
+    return f"{high} arrivals on a busy day, but {low} on {count(int((~busy).sum()), 'other')}"
 
 
 def find_hourly_rates(arrivals: Ints) -> dict[int, float]:
     """Return the arrivals per hour for each observed hour of the day, if they differ significantly.
 
     `arrivals` holds sorted local times in nanoseconds since a midnight. Otherwise, the result is
-    empty. Days without arrivals are left out, unless they can be so by chance.
+    empty. Only the busy days count.
 
     Pearson's statistic is divided by the squared coefficient of variation of the gaps, measured in
     expected arrivals. That is the variance of a renewal process's counts relative to a Poisson
     process, so bursts alone raise no alarm. An F test allows for the error of that estimate.
     """
-    if len(arrivals) < 2 or not (arrivals % (24 * HOUR)).any():
+    if len(arrivals) < 2 or not (arrivals % DAY).any():
         return {}  # Dates without a time of day show nothing.
+    days = find_busy_days(arrivals)
+    first_day, last_day = arrivals[[0, -1]] // DAY
+    arrivals = arrivals[np.isin(arrivals // DAY, days)]
     day, hour = np.divmod(arrivals // HOUR, 24)
-    days = np.unique(day)
-    if len(arrivals) < MIN_PER_DAY * (day[-1] - day[0] + 1):
-        days = np.arange(day[0], day[-1] + 1)
     within = arrivals % HOUR / HOUR
     exposure = np.full(24, float(len(days)))
-    exposure -= np.clip(hour[0] + within[0] - np.arange(24), 0, 1)
-    exposure -= np.clip(np.arange(24) + 1 - hour[-1] - within[-1], 0, 1)
+    exposure -= np.clip(hour[0] + within[0] - np.arange(24), 0, 1) * (day[0] == first_day)
+    exposure -= np.clip(np.arange(24) + 1 - hour[-1] - within[-1], 0, 1) * (day[-1] == last_day)
     counts = np.bincount(hour[1:], minlength=24)
     observed = exposure >= 0.25  # The rate in a few minutes is mostly noise.
     if observed.sum() < 2 or counts.sum() < MIN_EXPECTED * observed.sum():
@@ -65,7 +90,7 @@ def find_hourly_rates(arrivals: Ints) -> dict[int, float]:
 def _measure_dispersion(gaps: Floats) -> tuple[float, float]:
     """Return the squared coefficient of variation, at least 1, and its degrees of freedom."""
     squares = (gaps - gaps.mean()) ** 2
-    if not squares.var():
+    if len(gaps) < 2 or not squares.var():
         return 1.0, len(gaps)
     freedom = 2 * len(gaps) * squares.mean() ** 2 / squares.var()  # Satterthwaite's approximation
     return max(1.0, float(squares.mean() / gaps.mean() ** 2)), float(freedom)

@@ -34,7 +34,7 @@ _UDP = re.compile(r"UDP port|Datagrams|\d/\s*\d+ +\(\S+%\)")  # The last is the 
 _VERSION_3 = re.compile(r"Bitrate|connected to|\bRetr\b|sender|receiver")
 # Text states a limit only with -V or -e, or if the command was copied with it.
 _LIMIT = re.compile(
-    r"(?:Target Bitrate:|pacing set to|iperf3? (?:.* )?(?:-b|--bitrate|--bandwidth|--fq-rate)[ =]?)"
+    r"(?:Target Bitrate:|pacing set to|iperf3? (?:.* )?(?:-b|--(?:bitrate|bandwidth|fq-rate))[ =]?)"
     r" ?(\d+\.?\d*) ?([KMGTkmgt]?)"
 )
 
@@ -86,7 +86,7 @@ def _reject_udp(is_udp: object) -> None:
 def _reject_limited(rate: float, limit: float) -> None:
     if 0 < LIMIT_SHARE * limit <= rate:
         problem = f"is of a test that was limited to {limit / 125e3:,.4g} Mbit/s, so the link may be faster"
-        raise UnusableTestError(problem, "run the test again without -b and --fq-rate")
+        raise UnusableTestError(problem, "run the test again without a limit such as -b")
 
 
 def _read_json(text: str) -> Iterator[float]:
@@ -119,7 +119,9 @@ def _read_text(text: str) -> Results:
         totals = list(map(_select_totals, tables))
     rates = [rate for table in totals for rate in _add_streams(table)]
     if "full-duplex" in text and not streams:
-        raise UnusableTestError("adds up both directions", "run the test without --sum-only")
+        raise UnusableTestError(
+            "adds up both directions", "run the test so that it lists each stream"
+        )
     if rates and (limit := min(filter(None, limits), default=0)):
         last = next(filter(None, reversed(totals)))
         _reject_limited(rates[-1], limit * max(1, sum(row.stream != "SUM" for row in last)))

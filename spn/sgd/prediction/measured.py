@@ -50,7 +50,7 @@ from spn.sgd.prediction.run_speeds import (
     Row,
     make_run_error,
 )
-from spn.sgd.prediction.run_tables import list_rows
+from spn.sgd.prediction.run_tables import DEVICE_BATCH, NODES, list_rows
 from spn.sgd.reading.read import analyse_records
 from spn.sgd.reading.sources import Sources, read_run
 
@@ -155,7 +155,9 @@ def read_runs(
         if held_out and isinstance(source, Profile) and _is_same_recording(source, inputs.job):
             problem = "is the recording from which the model is built, so it cannot validate it"
             raise make_run_error(source.path, problem, "give --validate another run")
-        for where, row in _list_rows(source, parameters, inputs, warnings):
+        rows = list(_list_rows(source, parameters, inputs, warnings))
+        _derive_settings(rows, inputs)
+        for where, row in rows:
             name = canonical_name(str(row.get("mechanism", mechanisms[0])))
             if (mechanism := _find_labelled(name, mechanisms)) is None:
                 skipped.add(name)
@@ -180,7 +182,7 @@ def read_runs(
     if any(max(rates) > MAX_REPETITION_RATIO * min(rates) for rates in repeats.values()):
         warnings.append(
             "measured runs that differ by over 15 % were averaged as repetitions: name what differs "
-            "in a column such as bucket"
+            "in a column such as bucket, or keep the runs of one job"
         )
     runs = []
     for plan, rates in repeats.items():
@@ -287,6 +289,25 @@ def _list_rows(
         yield source.path, _describe_recording(source, inputs)
     else:
         yield from list_rows(source, parameters, warnings)
+
+
+def _derive_settings(rows: Sequence[tuple[str, Row]], inputs: Inputs) -> None:
+    """Turn the batches and the nodes of a table into the settings in which its runs differ."""
+    batches = {row.get(DEVICE_BATCH) for _, row in rows}
+    for where, row in rows:
+        batch = row.pop(DEVICE_BATCH, None)
+        if batch not in (None, inputs.terms.batch) and (inputs.terms.batch or len(batches) > 1):
+            row.setdefault("batch", batch)
+        workers = _read_workers(where, row)
+        nodes = row.get(NODES, 0)
+        if nodes and nodes != math.ceil(workers / inputs.per_node) and "per_node" not in row:
+            if not (inputs.settings.per_node or inputs.per_node > 1):
+                most = max(math.ceil(r["workers"] / r.get(NODES, math.inf)) for _, r in rows)
+                problem = f"has {workers} workers on {count(int(nodes), 'node')}"
+                raise make_run_error(
+                    where, problem, f"give the size of a node as -p per_node={most}"
+                )
+            row["per_node"] = math.ceil(workers / nodes)
 
 
 def _describe_recording(job: Profile, inputs: Inputs) -> Row:

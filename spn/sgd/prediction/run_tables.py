@@ -27,15 +27,16 @@ from spn.sgd.prediction.run_speeds import (
     make_run_error,
     parse_speed,
     read_speeds,
+    remove_label,
     split_amounts,
 )
 from spn.traces.files import open_sources
-from spn.traces.labels import find_worker_counts, parse_label
+from spn.traces.labels import find_worker_counts, parse_label, split_words
 from spn.traces.readers.registry import find_reader
 from spn.traces.tables import frames, text
 from spn.traces.tables.cells import Series, parse_numbers
 from spn.traces.tables.columns import Column, parse_header
-from spn.traces.tables.notation import MISSING, NUMBER
+from spn.traces.tables.notation import MISSING, NUMBER, Content, classify_column
 from spn.traces.tables.selection import load_columns
 from spn.traces.tables.sheet import Sheet
 
@@ -56,6 +57,15 @@ _LISTED = re.compile(r"\d\s*[=:]| on \d")
 # A comma between digits, as in 72,000, does not separate runs.
 _SEPARATOR = re.compile(r"(?<=\D),|, | and ")
 _NODES = re.compile(r"(?i)(n|num|#)?[ _]?(nodes|machines|hosts)")
+_PER_NODE = re.compile(r"(?i)(gpus|devices|workers)( ?/ ?|[ _]per[ _])(node|machine|host)")
+_GLOBAL_BATCH = re.compile(r"(global|total|effective) batch( size)?")
+_DEVICE_BATCH = re.compile(
+    r"(per (gpu|device)( train)?|local|micro) batch( size)?|batch( size)? per (gpu|device)"
+)
+
+# These cells of a row become settings, depending on the request.
+NODES = "nodes:count"
+DEVICE_BATCH = "batch:derived"
 
 
 def list_rows(
@@ -102,6 +112,8 @@ def _read_table(
             raise
         # A table of runs takes no options.
         help = "edit the table so that it has one reading" if "--" in first.help else first.help
+        if first.message.endswith("no header"):
+            help = "write one row for each run, below a header such as GPUs,samples/s"
         raise make_run_error(
             "the measured runs", f"cannot be read: {first.message}", help
         ) from None
@@ -128,12 +140,11 @@ def _convert_columns(
     columns: list[Series], parameters: Collection[str], warnings: list[str], keeps_numbers: bool
 ) -> list[Row]:
     """Return the rows, with the usual names of the columns."""
-    workers = _find_workers(columns)
-    rows: list[Row] = [{"workers": n} for n in split_amounts(workers)[0]]
+    rows, used = _read_sizes(columns)
     settings = {*parameters, "mechanism", "tensor", "sequence"} - {"workers"}
     speeds = []
     unused = []
-    for series in (s for s in columns if s is not workers):
+    for series in (s for s in columns if s.column not in used):
         name, unit = _name_setting(series.column, settings)
         if name:
             cells = _list_settings(series, unit, keeps_numbers)
@@ -141,7 +152,10 @@ def _convert_columns(
         elif is_speed(series):
             speeds.append(series)
         else:
-            unused.append(series.column)
+            unused.append(series)
+    if not speeds:
+        speeds = [s for s in map(remove_label, unused) if is_speed(s)]
+        unused = [s for s in unused if not is_speed(remove_label(s))]
     # A median or a running mean need not agree with the step time.
     speeds = [s for s in speeds if not parse_label(s.column.text).is_mean] or speeds[:1]
     units = next((s.texts for s in columns if s.column.text.lower() in ("unit", "units")), None)
@@ -149,15 +163,53 @@ def _convert_columns(
         _add_cells(rows, series, read_speeds(series, units, is_alone=len(speeds) == 1))
     if not speeds:
         raise _make_header_error(columns, "no column for the speed")
-    warnings += _describe_unused([c.text for c in unused if c.text.lower() != "unit"], parameters)
+    titles = [s.column.text for s in unused if not _add_batch(rows, s)]
+    warnings += _describe_unused([t for t in titles if t.lower() != "unit"], parameters)
     return rows
+
+
+def _read_sizes(columns: list[Series]) -> tuple[list[Row], list[Column]]:
+    """Return rows with the workers and the nodes, and the columns that gave them."""
+    nodes, per_node = (
+        next((s for s in columns if pattern.fullmatch(s.column.text)), None)
+        for pattern in (_NODES, _PER_NODE)
+    )
+    has_total = find_worker_counts([s.column.text for s in columns], has_loader=False)
+    if nodes and per_node and not has_total:
+        used = [nodes, per_node]
+        workers = np.multiply(split_amounts(nodes)[0], split_amounts(per_node)[0]).tolist()
+    else:
+        used = [_find_workers(columns), *filter(None, [nodes, nodes and per_node])]
+        workers = split_amounts(used[0])[0]
+    rows: list[Row] = [{"workers": n} for n in workers]
+    if nodes:
+        _add_cells(rows, nodes, [{NODES: n} if n > 0 else {} for n in split_amounts(nodes)[0]])
+    return rows, [series.column for series in used]
+
+
+def _add_batch(rows: list[Row], series: Series) -> bool:
+    """Add the samples per device and pass, if a column such as "Global batch size" shows them."""
+    words = " ".join(split_words(series.column.text))
+    if "batch" not in words or classify_column(series.texts) is not Content.NUMBER:
+        return False
+    sizes = parse_numbers(series)
+    shares = sizes / [row["workers"] * float(row.get("accumulation", 1)) for row in rows]
+    # A batch that grows with the workers is that of all.
+    grows = np.ptp(sizes) > 0 == np.ptp(shares)
+    if _GLOBAL_BATCH.fullmatch(words) or (grows and words == "batch size"):
+        sizes = shares
+    elif not _DEVICE_BATCH.fullmatch(words):
+        return False
+    _add_cells(rows, series, [{DEVICE_BATCH: size} if size > 0 else {} for size in sizes.tolist()])
+    return True
 
 
 def _make_header_error(columns: list[Series], problem: str) -> SpnError:
     titles = ", ".join(series.column.text for series in columns)
     help = (
         "a table of runs needs a column such as workers or GPUs, and one such as step time (ms), it/s, "
-        "samples/s or tokens/s. A log counts as a run only if it states its size: otherwise write its "
+        "samples/s or tokens/s per GPU. Convert a rate per node or in thousands, and a time per epoch "
+        "or of several steps. A log counts as a run only if it states its size: otherwise write its "
         "step time, as in 8=910ms"
     )
     return make_run_error(columns[0].sheet.path, f"has {problem} among: {titles:.200}", help)
@@ -218,7 +270,12 @@ def _describe_unused(columns: list[str], parameters: Collection[str]) -> Iterato
     """Warn about ignored columns that may be settings, such as bucket_mb for bucket."""
     others = []
     for column in filterfalse(_DESCRIPTIVE.fullmatch, columns):
-        if name := _match_parameter(column, parameters):
+        if (name := _match_parameter(column, parameters)) == "batch":
+            yield (
+                f"column {column} of the measured runs is ignored: name it batch if it holds the "
+                "samples per device and pass, or global_batch if it holds those of a whole step"
+            )
+        elif name:
             yield (
                 f"column {column} of the measured runs is ignored: if it holds the parameter "
                 f"{name}, name it {name}"

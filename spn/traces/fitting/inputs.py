@@ -51,13 +51,18 @@ class Selection:
 
 def select_durations(data: Any, name: str | None, mark: str | None, options: Options) -> Selection:
     """Return the durations that the arguments of :func:`spn.fit` stand for."""
+    for keyword, value in options.items():
+        if not isinstance(value, str):
+            message = f"{keyword} must be a string, got {type(value).__name__}"
+            raise make_error(DataError, "E0811", message, help='write it like where="Agent=A1"')
     if isinstance(data, str | os.PathLike):
         trace, name = read_named(Path(data), name, options)
         return _select_records(trace, name, mark)
     if mark is None and hasattr(data, "columns") and not isinstance(data, Trace):
         return _select_from_frame(data, name, options)
-    if mark is None and hasattr(data, "to_frame") and data.dtype.kind == "M":
-        return _select_from_frame(data.to_frame(data.name or "arrivals"), name, options)
+    if mark is None and hasattr(data, "to_frame") and (options or _needs_parsing(data)):
+        title = str(data.name or "values")
+        return _select_from_frame(data.to_frame(name=title), name or title, options)
     unused = [*options]
     if not isinstance(data, Trace):
         unused += [keyword for keyword, value in (("name", name), ("mark", mark)) if value]
@@ -68,6 +73,14 @@ def select_durations(data: Any, name: str | None, mark: str | None, options: Opt
         return _select_records(data, name, mark)
     _check_series_name(data)
     return Selection(data)
+
+
+def _needs_parsing(series: Any) -> bool:
+    """Return whether a Series has timestamps, text, or missing time differences."""
+    values = np.asarray(series)
+    if values.dtype.kind == "m":
+        return bool(np.isnat(values).any())
+    return series.dtype.kind == "M" or any(isinstance(value, str) for value in values[:100])
 
 
 def read_named(path: Path, name: str | None, options: Options) -> tuple[Trace, str | None]:
@@ -97,6 +110,8 @@ def _select_records(trace: Trace, name: str | None, mark: str | None) -> Selecti
             message = f"the censored rows of {trace.path} cannot be matched with {label}"
             raise make_error(DataError, "E0813", message, help="fit one operation of one table")
         censored = censored[entries]
+    if name is None and trace.about.get("is_named") and entries is not None:
+        label = trace.about["matched"]
     source = label if trace.path == _FRAME else f"{label} in {Path(trace.origin.path).name}"
     problems = tuple(trace.warnings(ignore=[ZERO_DURATION]))
     rates = trace.about.get("hourly_rates", {})
@@ -108,6 +123,9 @@ def _check_series_name(data: Any) -> None:
     name = getattr(data, "name", None)
     if not isinstance(name, str) or np.asarray(data).dtype.kind == "m":
         return
+    if name in ("count", "proportion"):
+        message = "the Series holds the counts of its index, as from value_counts, and no durations"
+        raise make_error(DataError, "E0811", message, help="pass the durations themselves")
     if parse_column(0, name).scale not in (None, 10**9):
         message = (
             f"the Series {name} may have the unit in its name, or have been converted to seconds"

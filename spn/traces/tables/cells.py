@@ -8,8 +8,9 @@ from __future__ import annotations
 import math
 import re
 import unicodedata
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from decimal import Decimal
+from functools import cached_property
 
 import numpy as np
 
@@ -37,6 +38,8 @@ MAX_ROUNDING = 0.01  # relative change of a duration that is reported
 MAX_PRECISE_NS = 2.0**45  # smaller doubles resolve 0.01 ns
 _AMBIGUOUS = re.compile(r"[1-9]\d{0,2}[.,]\d{3}")
 _GROUPS = str.maketrans("−", "-", SPACES)
+_RANGE = re.compile(r"[\[(]?[\d.]+ ?\w* ?(-|–|to|,) ?\d")
+_MIN_WORKING_DAYS = 10  # cells, which calendar days would give with a probability of 3 ** -10
 _ISO_PART = re.compile(r"([\d.,]+)([WDHMS])")
 _MARKS = {"point": ".", "comma": ","}
 _OTHER_MARK = {".": ",", ",": "."}
@@ -175,6 +178,16 @@ class _DurationReader:
         self.known = dict.fromkeys(MISSING, NO_TIME)
         self.first_field = 0  # nanoseconds of the 3 in 3:59, once that is needed
 
+    @cached_property
+    def units(self) -> Mapping[str, int]:
+        """The units, with Jira's working days if no cell such as "3d 5h" reaches 8 hours."""
+        hours = re.findall(r"\dd (\d+)h", "\n".join(self.series.texts))
+        if len(hours) < _MIN_WORKING_DAYS or max(map(int, hours)) >= 8:
+            return CELL_UNITS
+        example = f"{self.series.column.text} never has 8 h beside its days"
+        self.series.sheet.report("days read as 8 working hours, and weeks as 5 such days", example)
+        return CELL_UNITS | {"d": 8 * UNITS["h"], "w": 40 * UNITS["h"]}
+
     def read(self, row: int) -> int:
         text = self.series.texts[row]
         if text in self.known:
@@ -210,10 +223,12 @@ class _DurationReader:
             parts = _ISO_PART.findall(text.upper()) if is_iso else AMOUNT.findall(text)
             numbers = [_simplify(number, "." if is_iso else self.mark) for number, _ in parts]
             if all(map(is_number, numbers)):
-                units = (CELL_UNITS[unit.lower()] for _, unit in parts)
+                units = (self.units[unit.lower()] for _, unit in parts)
                 total = sum(Decimal(n) * unit for n, unit in zip(numbers, units, strict=True))
                 return Decimal(-total if text[0] == "-" else total)
         help = "write a number, or a duration such as 594 ms or 00:03:59, or leave the cell empty"
+        if _RANGE.match(text):
+            help = "for a histogram, write the middle of each bin"
         raise self.series.make_error(row, "is not a duration", help)
 
     def _find_first_field(self, row: int) -> int:

@@ -35,7 +35,7 @@ _CENSORED = re.compile(
 _SUMMARY = re.compile(r"(?i)\d[ _]?(steps|iters)|(?<![a-z])(epoch|mean|avg|median)(?![a-z])")
 _COUNT = re.compile(
     r"(?i)((#|no\.?|number) of |num[ _]|n_?)?(counts?|calls|instances|occurrences|freq(uency)?|"
-    r"requests|tickets|customers|jobs|cases|observations)|n"
+    r"requests|tickets|customers|jobs|cases|observations)|n|number of \w+"
 )
 _WEIGHT = re.compile(
     r"(?i)cum(ulative)?[ _]?(counts?|freq(uency)?|prob(ability)?)|weight|prob(ability)?|"
@@ -54,6 +54,10 @@ def check_counts(sample: Sample, times: tuple[Column, ...], roles: Roles | None)
         ):
             continue
         numbers = sample.read_numbers(column)
+        # In a log, "number of retries" describes a row. In a summary, no duration recurs.
+        is_log = times and len(set(sample.texts[times[0]])) < len(numbers)
+        if is_log and column.text.lower().startswith("number of"):
+            continue
         counts_up = len(numbers) > 2 and (np.diff(numbers) == 1).all()
         if sample.contents[column] is Content.NUMBER and (numbers != 1).any() and not counts_up:
             raise make_meaning_error(
@@ -81,7 +85,11 @@ def check_rows(sample: Sample, duration: Column, roles: Roles, seconds: Floats) 
     sheet = sample.sheet
     labels = {c: texts for c, texts in sample.texts.items() if c != duration}
     for column, texts in list(labels.items()):
-        if column.text.casefold() == sheet.options.get("censored", "").casefold() != "":
+        if (
+            column.text.casefold()
+            == re.split("!?=", sheet.options.get("censored", ""))[0].strip().casefold()
+            != ""
+        ):
             del labels[column]  # Censored durations are expected to differ from the others.
         elif _CENSORED.fullmatch(column.text) and any(map(TRUE.fullmatch, texts)):
             sheet.report(CENSORING_IGNORED, f"{advise_option('censored', column.text)} uses it")

@@ -18,7 +18,7 @@ def open_frame(frame: Any, name: str, options: Options, report: Report) -> Sheet
     """Return the sheet of a DataFrame. A named index, or one of dates, counts as a column."""
     if hasattr(frame, "index"):
         levels = [level for level in frame.index.names if level and level not in frame.columns]
-        if levels or frame.index.dtype.kind == "M":
+        if levels or (frame.index.dtype.kind == "M" and not frame.index.name):
             frame = frame.reset_index(levels or None)
         columns = [frame.iloc[:, i] for i in range(len(frame.columns))]
     else:  # that of another library, such as Polars

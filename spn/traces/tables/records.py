@@ -11,7 +11,7 @@ from spn.core.arrays import Flags, Ints
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import list_first
 from spn.core.grouping import index_items
-from spn.traces.arrivals import describe_change, find_hourly_rates
+from spn.traces.arrivals import describe_change, describe_quiet_days, find_hourly_rates
 from spn.traces.classify import by_name, find_pattern
 from spn.traces.errors import advise_option, make_meaning_error
 from spn.traces.labels import UNITS, Role, parse_label
@@ -25,8 +25,8 @@ from spn.traces.tables.columns import Column, find_column
 from spn.traces.tables.meaning import Meaning, Reading, find_meaning
 from spn.traces.tables.notation import MISSING, is_number
 from spn.traces.tables.roles import Roles, Sample, find_roles, find_work_rates
-from spn.traces.tables.selection import load_columns, select_rows
-from spn.traces.tables.sheet import Sheet
+from spn.traces.tables.selection import load_columns, make_matcher, parse_condition, select_rows
+from spn.traces.tables.sheet import Report, Sheet
 from spn.traces.tables.steps import with_ranks_and_steps
 from spn.traces.tables.times import Loaded, Times, read_times
 
@@ -46,7 +46,8 @@ def build_trace(sheet: Sheet, table: Table, format_: str, digest: Callable[[], s
     sample = Sample(select_rows(sheet))
     meaning = find_meaning(sample)
     roles = find_roles(sample, meaning.columns)
-    counts, censored = (_find_option(sample, name) for name in ("counts", "censored"))
+    counts = _find_counts(sample)
+    censored, relation, value = _find_censoring(sample)
     if meaning.reading is Reading.CELLS:
         check_counts(sample, meaning.columns, roles)
     used = [*meaning.columns, *roles.list_columns(), *filter(None, (counts, censored))]
@@ -59,7 +60,7 @@ def build_trace(sheet: Sheet, table: Table, format_: str, digest: Callable[[], s
     rows = np.repeat(times.rows, times.durations.shape[1])
     about["timers"] = _read_timers(timers, loaded, rows)
     if censored:
-        about["censored"] = _parse_flags(loaded[censored])[rows]
+        about["censored"] = _parse_flags(loaded[censored], relation, value)[rows]
     ranks, about["positions"] = _read_ranks(roles, loaded, len(loaded[used[0]].texts))
     _add_records(table, sample, meaning, roles, loaded, times)
     step = roles.step if meaning.reading is not Reading.ARRIVALS else None
@@ -68,11 +69,20 @@ def build_trace(sheet: Sheet, table: Table, format_: str, digest: Callable[[], s
     return with_ranks_and_steps(table, np.column_stack([ranks[rows], steps]), origin)
 
 
-def _find_option(sample: Sample, option: str) -> Column | None:
-    name = sample.sheet.options.get(option)
-    if name is None or (option, name) == ("counts", "1"):
-        return None
-    return find_column(sample.header, name, sample.sheet.path)
+def _find_counts(sample: Sample) -> Column | None:
+    name = sample.sheet.options.get("counts", "1")
+    return None if name == "1" else find_column(sample.header, name, sample.sheet.path)
+
+
+def _find_censoring(sample: Sample) -> tuple[Column | None, str, str]:
+    """Return the column of censored rows, and the relation and value if a condition marks them."""
+    text = sample.sheet.options.get("censored")
+    if text is None:
+        return None, "", ""
+    name, relation, value = parse_condition(text) if "=" in text else (text, "", "")
+    if relation in ("<=", ">="):
+        raise make_meaning_error(f"censored takes = or !=, got {text!r}")
+    return find_column(sample.header, name, sample.sheet.path), relation, value
 
 
 def _find_timers(sample: Sample, meaning: Meaning) -> dict[Column, tuple[str, int]]:
@@ -122,10 +132,23 @@ def _describe(sample: Sample, meaning: Meaning, roles: Roles, times: Times) -> d
         option = advise_option("where", f"{event.text}={kinds[0]}")
         example = f"{event.text} is {list_first(kinds, 3)}; select one, as in {option}"
         report("events of several kinds, all read as arrivals", example)
-    if times.arrivals is not None and (rates := find_hourly_rates(times.arrivals)):
-        about["hourly_rates"] = rates
-        report(CHANGING_RATE, f"{describe_change(rates)}; `spn fit` prints a schedule instead")
+    if times.arrivals is not None and len(times.arrivals):
+        about["hourly_rates"] = _check_arrivals(times.arrivals, report)
     return about
+
+
+def _check_arrivals(arrivals: Ints, report: Report) -> dict[int, float]:
+    """Report a rate that changes over the day or between days, and return that of each hour."""
+    rates = find_hourly_rates(arrivals)
+    if rates:
+        report(CHANGING_RATE, f"{describe_change(rates)}; `spn fit` prints a schedule instead")
+    if days := describe_quiet_days(arrivals):
+        advice = "one distribution understates the queues, so use the rate of the busy days"
+        report(
+            "days that differ",
+            f"{days}; {'the schedule is that of a busy day' if rates else advice}",
+        )
+    return rates
 
 
 def _repeat_rows(times: Times, meaning: Meaning, series: Series) -> Times:
@@ -156,11 +179,19 @@ def shuffle_counted(series: Series) -> Ints:
     return np.random.default_rng(0).permutation(rows)
 
 
-def _parse_flags(series: Series) -> Flags:
+def _parse_flags(series: Series, relation: str, value: str) -> Flags:
+    if relation:
+        marked = np.array(list(map(make_matcher(relation, value), series.texts)))
+        if not marked.any():
+            problem = f"no row of {series.sheet.path} has {series.column.text}{relation}{value}"
+            raise make_meaning_error(
+                problem, help="name a value that marks a duration as cut short"
+            )
+        return marked
     flags = {text: bool(TRUE.fullmatch(text)) for text in set(series.texts)}
     for row, text in enumerate(series.texts):
         if not (flags[text] or text.lower() in _FALSE):
-            help = "1, true or yes: cut short; 0, false or no: complete"
+            help = f"mark durations that were cut short with 1, or name their value, as in {series.column.text}=VALUE"
             raise series.make_error(row, "is neither 0 nor 1", help)
     return np.array([flags[text] for text in series.texts], dtype=bool)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import operator
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import compress, islice
 
@@ -34,38 +34,54 @@ def select_rows(sheet: Sheet) -> Sheet:
 
     Raises DataError if the condition is invalid (E0806), or no row meets it (E0803).
     """
-    if "where" not in sheet.options:
-        return sheet
     header = parse_header(sheet.titles)
-    for text in _AND.split(sheet.options["where"]):
-        if not (match := _CONDITION.fullmatch(text)):
-            help = 'write it like "Agent=A1", "State!=FAILED" or "Opened>=2026-03-01"'
-            raise make_meaning_error(f"{text!r} is not a condition", help=help)
-        name, relation, value = (part.strip("'\"") for part in match.groups())
+    for text in _AND.split(sheet.options["where"]) if "where" in sheet.options else ():
+        name, relation, value = parse_condition(text)
         column = find_column(header, name, sheet.path)
         seen = list(dict.fromkeys(cells[column.index] for _, cells in sheet.sample))
         if relation in _ORDERS:
             rows = list(sheet.rows)
             kept: Iterator[Row] = compress(rows, _compare(sheet, rows, column, relation, value))
         else:
-            kept = _match(sheet.rows, column, value, relation != "!=")
+            kept = _filter(sheet.rows, column, make_matcher(relation, value))
         sheet = replace(sheet, rows=kept)
         if not sheet.sample:
             help = f"the column {column.text} has {list_first(seen, _LISTED_VALUES)}"
             raise make_error(DataError, "E0803", f"no row of {sheet.path} has {text}", help=help)
+    return _leave_out_job_steps(sheet, header)
+
+
+def _leave_out_job_steps(sheet: Sheet, header: Sequence[Column]) -> Sheet:
+    """Keep one row for each job of Slurm, whose sacct also lists its steps, such as 5000.batch."""
+    for column in (c for c in header if c.text in ("JobID", "JobIDRaw")):
+        steps = [line for line, cells in sheet.sample if "." in cells[column.index]]
+        if 0 < len(steps) < len(sheet.sample):
+            sheet.report("steps of jobs, left out", f"from line {steps[0]}")
+            return replace(sheet, rows=_filter(sheet.rows, column, lambda text: "." not in text))
     return sheet
 
 
-def _match(rows: Iterable[Row], column: Column, value: str, is_wanted: bool) -> Iterator[Row]:
+def _filter(rows: Iterable[Row], column: Column, is_kept: Callable[[str], bool]) -> Iterator[Row]:
+    return (row for row in rows if is_kept(row[1][column.index]))
+
+
+def parse_condition(text: str) -> tuple[str, str, str]:
+    """Return the column, the relation and the value, or raise DataError (E0806)."""
+    if not (match := _CONDITION.fullmatch(text)):
+        help = 'write it like "Agent=A1", "State!=FAILED" or "Opened>=2026-03-01"'
+        raise make_meaning_error(f"{text!r} is not a condition", help=help)
+    return match[1].strip("'\""), match[2], match[3].strip("'\"")
+
+
+def make_matcher(relation: str, value: str) -> Callable[[str], bool]:
+    """Return the test of a cell for = or !=, which ignores the case and the notation of numbers."""
+
     def normalise(text: str) -> str:
-        return (
-            repr(float(text))
-            if text[:1].isdigit() and len(text) < 16 and is_number(text)
-            else text.casefold()
-        )
+        is_short_number = text[:1].isdigit() and len(text) < 16 and is_number(text)
+        return repr(float(text)) if is_short_number else text.casefold()
 
     values = {normalise(part.strip()) for part in (value, *value.split("|"))}
-    return (row for row in rows if (normalise(row[1][column.index]) in values) == is_wanted)
+    return lambda text: (normalise(text) in values) == (relation != "!=")
 
 
 def _compare(sheet: Sheet, rows: Sequence[Row], column: Column, relation: str, value: str) -> Flags:

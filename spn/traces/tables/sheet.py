@@ -124,7 +124,9 @@ def _is_unit_row(rows: Sequence[Sequence[str]], position: int) -> bool:
     units = [_parse_unit_cell(text).lower() for text in rows[position]]
     known = [i for i, unit in enumerate(units) if _is_known_unit(unit)]
     has_names = all(i < len(names) and names[i] and not is_value(names[i]) for i in known)
-    are_words = all(len(unit) <= _LONGEST_UNIT and not is_value(unit) for unit in units)
+    are_words = all(
+        len(unit) <= _LONGEST_UNIT and not re.match(r"[-+.]?\d(?!/)", unit) for unit in units
+    )
     # A header such as "ms,latency_s" has a name with its own unit.
     has_header = any("_" in unit or "(" in unit for unit in units)
     return bool(known) and has_names and are_words and not has_header

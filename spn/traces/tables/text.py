@@ -49,7 +49,9 @@ def recognises(head: bytes) -> bool:
         return True  # only comments, or an open quote: reading reports this
     position = find_header(rows)
     if position is None:
-        return 2 * sum(map(is_value, rows[0])) >= len(rows[0]) and all(map(_is_name, rows[0]))
+        values = sum(map(is_value, rows[0]))
+        is_regular = values > 2 and len({len(cells) for cells in rows[:-1]}) == 1
+        return is_regular or (2 * values >= len(rows[0]) and all(map(_is_name, rows[0])))
     titles, *body = rows[position:]
     regular = sum(len(cells) == len(titles) and any(map(is_value, cells)) for cells in body)
     is_known = any(is_known_column(title) and _is_name(title) for title in titles)

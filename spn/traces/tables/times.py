@@ -119,12 +119,15 @@ def _read_differences(sample: Sample, series: Sequence[Series]) -> tuple[Ints, I
         raise make_meaning_error(message, help="subtract two columns of the same kind")
     durations = _subtract(ends, starts)
     known = durations != NO_TIME
-    if 2 * (known & (durations < 0)).sum() > known.sum():
+    are_times_of_day = contents == {Content.CLOCK} and max(ends.max(), starts.max()) <= DAY
+    # Night shifts all end before they start, but their columns are in order.
+    is_reversed = 2 * (known & (durations < 0)).sum() > known.sum()
+    if is_reversed and not (are_times_of_day and start.index < end.index):
         message = f"{end.text} is before {start.text} in most rows of {sample.sheet.path}"
         help = f"give {advise_option('column', f'{start.text} - {end.text}')}"
         raise make_meaning_error(message, help=help)
-    if contents == {Content.CLOCK} and max(ends.max(), starts.max()) <= DAY:
-        durations[known & (durations < -DAY // 2)] += DAY  # past midnight
+    if are_times_of_day:  # A few minutes too early is a mistake, rather than nearly a day.
+        durations[known & (durations < -UNITS["h"])] += DAY
     return durations, starts
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 import zipfile
 from collections.abc import Iterator
-from datetime import date, time, timedelta
+from datetime import date, datetime, time, timedelta
 from typing import Any
 
 from spn.core.errors import DataError, make_error
@@ -17,6 +17,9 @@ from spn.traces.errors import (
 )
 from spn.traces.files import MAX_BUFFER_BYTES, Options, Source
 from spn.traces.tables.sheet import TOP_ROWS, Report, Row, Sheet, separate_header
+
+_EPOCH = datetime(1899, 12, 31)
+_LAST_DURATION = datetime(1900, 2, 28)
 
 
 def open_sheet(source: Source, options: Options, report: Report) -> Sheet:
@@ -94,16 +97,15 @@ def _is_table(grid: list[list[Any]]) -> bool:
 
 
 def _list_rows(grid: list[list[Any]]) -> Iterator[Row]:
-    # Excel stores a typed 3:59 as three hours, although minutes are often meant. Written back in
+    # Excel stores a typed 3:59 as the time of day, although minutes are often meant. Written back in
     # that form, it is asked about.
-    has_seconds = {
-        i
-        for cells in grid
-        for i, cell in enumerate(cells)
-        if isinstance(cell, time | timedelta) and _count_seconds(cell) % 60
-    }
+    clocks = [
+        (i, c) for cells in grid for i, c in enumerate(cells) if isinstance(c, time | timedelta)
+    ]
+    is_short = {i for i, cell in clocks if isinstance(cell, time)}
+    is_short -= {i for i, cell in clocks if _count_seconds(cell) % 60}
     for line, cells in enumerate(grid, 1):
-        texts = [_format_cell(cell, i in has_seconds) for i, cell in enumerate(cells)]
+        texts = [_format_cell(cell, i not in is_short) for i, cell in enumerate(cells)]
         if any(texts):
             yield line, texts
 
@@ -117,6 +119,8 @@ def _count_seconds(cell: time | timedelta) -> float:
 def _format_cell(cell: object, has_seconds: bool) -> str:
     if isinstance(cell, float):
         return repr(cell).removesuffix(".0")
+    if isinstance(cell, datetime) and cell < _LAST_DURATION:  # 30 hours in the format h:mm
+        cell = cell - _EPOCH
     if isinstance(cell, time | timedelta):
         total = _count_seconds(cell)
         minutes, seconds = divmod(abs(total), 60)

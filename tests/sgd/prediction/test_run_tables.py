@@ -54,6 +54,10 @@ def test_runs_in_text(text):
         "GPUs\tSpeed\n8\t1.25s/it\n8\t0.8it/s",
         "gpus,step_s,steps_per_s,steps,throughput\n8,1.25,0.8,100,7",
         "gpus,step_ms,median_step_ms\n8,1250,1000",
+        "| GPUs | Speed |\n|--|--|\n| 8x A100 | 0.8 it/s |",
+        "GPUs,ResNet-50 FP32 (img/s),Ideal (img/s)\n8,204.8,256",
+        "Nodes,GPUs per node,samples/s\n8,1,204.8",
+        "GPUs,Global batch size,samples/s\n8,256,204.8",
         "gpus,time per step\n8,00:00:01.25",
     ],
 )
@@ -90,6 +94,21 @@ def test_settings_in_any_notation(tmp_path):
     assert dict(run.params) == {"bandwidth": "12.5 Gbit/s", "compression": "0.5"}
 
 
+@pytest.mark.parametrize(
+    ("title", "sizes", "batches"),
+    [
+        ("Global batch size", (64, 64), [64, 32]),
+        ("Batch size", (16, 32), [16, 16]),
+        ("Batch size per GPU", (32, 8), [32, 8]),
+    ],
+)
+def test_batches_of_runs(tmp_path, title, sizes, batches):
+    path = write(tmp_path, f"GPUs,{title},step_s\n1,{sizes[0]},1\n2,{sizes[1]},1")
+    inputs = Inputs(given_terms=Terms(batch=32))
+    runs, warnings = read_runs(path, [find_mechanism("all-reduce")], ["batch"], inputs)
+    assert ([dict(run.params).get("batch", 32) for run in runs], warnings) == (batches, [])
+
+
 def test_workbooks_and_frames(tmp_path):
     book = save_workbook(tmp_path / "runs.xlsx", Runs=[["Scaling"], ["GPUs", "s/it"], [8, 1.25]])
     frame = pd.DataFrame({"num_gpus": [8], "Step time": pd.to_timedelta([1.25], "s")})
@@ -116,6 +135,10 @@ def test_steps_per_second_are_a_sum_unless_workers_are_synchronous():
         ("gpus,iter time\n8,1.25", "names no unit"),
         ("nodes,step_s\n1,1.25", "no column for the number of workers"),
         ("nodes,gpus,step_s\n1,8,1.25\n2,8,1.3", "the same gpus for different nodes"),
+        ("nodes,gpus,step_s\n1,2,1\n2,8,1.3", "-p per_node=4"),
+        ("gpus,FP32 (img/s),AMP (img/s)\n8,200,400", "contradicts itself"),
+        ("gpus,throughput (k tokens/s)\n8,204.8", "in thousands"),
+        ("GPUs,1,2,4\nimages/s,160,305,582", "one row for each run"),
         ("replicas,gpus,step_s\n4,8,1.25", "different numbers"),
         ("gpus,step_s\n8,OOM\n4,1\n2,1", "line 2: 'OOM'"),
         ("gpus;step_s\n8;1,250", "may mean 1.2500 or 1250"),

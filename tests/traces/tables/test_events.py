@@ -7,7 +7,7 @@ import pandas as pd
 import pytest
 
 import spn
-from spn.traces.arrivals import HOUR, find_hourly_rates
+from spn.traces.arrivals import HOUR, describe_quiet_days, find_hourly_rates
 from tests.traces.tables.test_saved_forms import SECONDS, read
 
 GAPS = np.random.default_rng(4).integers(0, 200_000, 40)
@@ -81,6 +81,10 @@ def test_selected_rows(tmp_path, where, rows):
         ("wait_s\n1\n90\n20\n", {"where": "wait_s<1 min"}, [1, 20]),
         ("size,wait_s\n9,1\n10,2\n,3\n", {"where": "size>9"}, [2]),
         ("Start,End\n23:58:00,00:03:00\n9:05 AM,1:05 PM\n", {}, [300, 14400]),
+        ("Start,End\n19:00:00,07:30:00\n", {}, [45000]),
+        ("JobID|Elapsed\n5|0:01:00\n5.batch|0:01:00\n6_1|0:02:00\n", {}, [60, 120]),
+        ("spent\n" + "1w 2d 7h\n" * 10, {}, [63 * 3600] * 10),
+        ("spent\n" + "2d 7h\n" * 10 + "1d 8h\n", {}, [55 * 3600] * 10 + [32 * 3600]),
         ("Start,End\n9:05,9:07\n", {}, [120]),
         ("in,out\n03/04/2026 09:00,03/04/2026 09:02\n", {"column": "out - in"}, [120]),
         ("when\n01/02/2026\n02/02/2026\n", {"dates": "dmy"}, [86400]),
@@ -129,7 +133,12 @@ def test_open_tickets_are_reported(tmp_path):
 def test_data_frames_of_timestamps():
     frame = pd.DataFrame({"Opened": OPENED, "Closed": CLOSED}).iloc[ORDER]
     assert spn.fit(frame, "exp", column="Closed - Opened").mean == pytest.approx(SECONDS.mean())
-    for data, options in ((frame, {"name": "Opened"}), (frame.Opened, {})):
+    for data, options in (
+        (frame, {"name": "Opened"}),
+        (frame.Opened, {}),
+        (pd.Index(frame.Opened), {}),
+        (frame.Opened.sort_values().diff(), {}),
+    ):
         assert spn.fit(data, "exp", **options).mean == pytest.approx(GAPS[1:].mean())
 
 
@@ -146,7 +155,25 @@ def test_constant_rate_raises_no_alarm(shape, n, hours):
     """At a level of 0.001, more than 2 alarms in 200 samples have a probability of 0.0011."""
     rng = np.random.default_rng(1)
     samples = (7.3 + np.cumsum(rng.gamma(shape, hours / n / shape, n)) for _ in range(200))
-    assert sum(bool(find_hourly_rates((x * HOUR).astype(np.int64))) for x in samples) <= 2
+    arrivals = [(x * HOUR).astype(np.int64) for x in samples]
+    assert sum(bool(find_hourly_rates(x)) for x in arrivals) <= 2
+    assert sum(bool(describe_quiet_days(x)) for x in arrivals) <= 2
+
+
+@pytest.mark.parametrize("rates", [[20] * 24, [0] * 8 + [30] * 8 + [0] * 8])
+def test_quiet_days_do_not_dilute_the_busy_ones(tmp_path, rates):
+    """The mean of about 4,800 Poisson arrivals is within 5 % with a probability of 0.999."""
+    rng = np.random.default_rng(3)
+    weekdays, weekends = ([d for d in range(28) if (d % 7 < 5) == busy] for busy in (True, False))
+    hours = [
+        *draw_arrivals(rng, rates, weekdays),
+        *draw_arrivals(rng, np.array(rates) / 20, weekends),
+    ]
+    start = datetime(2026, 3, 2)
+    fit = spn.fit(pd.Series([start + timedelta(hours=hour) for hour in hours]), "exp", samples=0)
+    (warning,) = (w for w in fit.warnings if "on a busy day" in w)
+    assert float(warning.split()[3]) == pytest.approx(sum(rates), rel=0.05)
+    assert sum(fit.hourly_rates.values()) == pytest.approx(sum(rates) * (0 in rates), rel=0.05)
 
 
 def test_schedule_reproduces_the_arrivals(tmp_path):

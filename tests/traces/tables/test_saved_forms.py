@@ -170,6 +170,8 @@ def test_what_settles_a_reading(tmp_path, text, options, expected):
         ("who,talk_s\na,<1\nb,5\nc,4\nd,4\n", "line 2: '<1' in column talk_s"),
         ("talk\n2 s\nP1M\n3 s\n", "line 3: 'P1M'"),
         ('id,note,talk_s\n1,a,2\n2,"b,3\n3,c,4\n', "line 3: a double quote is not closed"),
+        ("Talk (s),note\n0-60,a\n60-120,b\n", "middle of each bin"),
+        ('"","a","b","c","d",2026-03-16,82,77\n' * 3, "no header"),
         ("latency_min,latency_max\n1,2\n", "which column"),
         ("Daily report\nid,calls per day\n1,2\n2,3\n", "is a rate"),
         ("latency_ms,count\n100,700\n200,200\n", "--counts count"),
@@ -211,6 +213,9 @@ def test_workbooks(tmp_path):
     with pytest.raises(spn.DataError, match="line 2: '3:59'"):
         spn.read_trace(path, sheet="april")
     assert durations(spn.read_trace(path, sheet="April", unit="min"))[0].tolist() == [239, 64]
+
+    save_workbook(path, Stays=[["stay"], [timedelta(hours=3)], [timedelta(hours=30)]])
+    assert durations(spn.read_trace(path))[0].tolist() == [3 * 3600, 30 * 3600]
 
     path.write_bytes(path.read_bytes()[:-200])
     with pytest.raises(spn.DataError, match="damaged workbook"):
@@ -261,5 +266,6 @@ def test_table_of_frequencies(tmp_path):
 def test_censored_column_follows_the_selected_rows(tmp_path):
     text = "start_s,life_s,cut,site\n9,4,yes,a\n5,0,no,a\n1,2,no,a\n3,50,no,b\n7,6,no,a\n"
     (path := tmp_path / "lives.csv").write_text(text)
-    fit = spn.fit(path, "exp", censored="cut", where="site=a", zeros="drop")
-    assert (fit.censored, fit.distribution.mean()) == (1, pytest.approx((4 + 2 + 6) / 2))
+    for censored in ("cut", "cut=YES", "cut != no"):
+        fit = spn.fit(path, "exp", censored=censored, where="site=a", zeros="drop")
+        assert (fit.censored, fit.distribution.mean()) == (1, pytest.approx((4 + 2 + 6) / 2))
