@@ -15,8 +15,8 @@ LINES = {
 def read(folder, name, extra, message="", gap=10, **options):
     """Read 60 lines with steps of 450 ms. Those in `extra` follow the message and are longer."""
     lines = ["world_size=1"]
-    for row, ms in enumerate(np.random.default_rng(1).normal(450, 4, 60)):
-        ms += extra.get(row, 0)
+    for row, usual in enumerate(np.random.default_rng(1).normal(450, 4, 60)):
+        ms = usual + extra.get(row, 0)
         lines += [message] * (row in extra)
         lines.append(LINES[name].format(i=gap * (row + 1), ms=ms, rate=1e3 / ms))
     (path := folder / "train.log").write_text("\n".join(lines))
