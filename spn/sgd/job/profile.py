@@ -151,6 +151,8 @@ class Timers:
         The wait for data, the optimizer, and the exchange of gradients and parameters.
     passes, shards : float
         The passes in a step, and the workers that share the update, as the request implies them.
+    includes_waiting : bool
+        Whether `communication` is that of single ranks, and so includes their wait for slower ones.
     """
 
     step: float
@@ -159,6 +161,7 @@ class Timers:
     communication: float | None = None
     passes: float = 1
     shards: float = 1
+    includes_waiting: bool = False
 
     @property
     def wait(self) -> float:

@@ -151,7 +151,7 @@ def _try_repairs(
         )
         yield Trial("shard_size", fault(text), result, run("shard_size", (1.0,) * len(sizes)))
     if parameter_values(result).get("loading"):
-        text = "steps wait for the data loader. With enough num_workers to keep up"
+        text = f"steps wait for the data loader. {_describe_loader_repair(inputs, focus)}"
         yield Trial("loading", fault(text), result, run("loading", 0))
     if inputs.slow_link:
         name, measured, nominal = inputs.slow_link
@@ -163,6 +163,19 @@ def _try_repairs(
             text += f"The prediction uses the {name} that you gave; leave it out to use the lower rate. "
         text += "From the lower rate to the nominal one"
         yield Trial("link", fault(text), run(name, measured), run(name, nominal))
+
+
+def _describe_loader_repair(inputs: Inputs, focus: Configuration) -> str:
+    """State the conditions for the gain from a faster data loader."""
+    job = inputs.job
+    if not (job and job.logged_workers) or "loading" in inputs.params:
+        return "With enough num_workers to keep up"
+    # A log times the host, and does not divide the rest of a step into passes and transfers.
+    network = "" if focus.workers == job.logged_workers else ", the network is as assumed,"
+    return (
+        "The log cannot show whether the device works during that wait. "
+        f"If it is idle{network} and enough num_workers keep up"
+    )
 
 
 def _is_affordable(

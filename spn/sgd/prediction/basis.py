@@ -171,7 +171,7 @@ def _add_evidence(basis: Basis, substitutes: Substitutes, context: Context) -> B
     timers = {plan for plan, original in substitutes.items() if original is None}
     runs = [x for x in posterior.fitted_runs if x.run.plan not in timers]
     context = replace(context, seed=FIT_SEED)
-    evidence = weigh_evidence(basis.given, runs, context, times_links=bool(timers))
+    evidence = weigh_evidence(basis.given, runs, context, timed={plan.workers for plan in timers})
     if posterior.explanations:
         warning = warn_implausible(
             posterior.explanations, posterior.deciding_workers, lists_others=not evidence.worst

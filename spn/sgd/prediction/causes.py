@@ -16,13 +16,20 @@ from spn.core.arrays import Flags, Floats
 from spn.core.expr.dimensions import BANDWIDTH
 from spn.core.formatting import count, format_quantity, format_time, number
 from spn.sgd.empirical import MEASUREMENT_ERROR, SLOW_LINK
+from spn.sgd.job.profile import Timers
 from spn.sgd.mechanism import Trait
 from spn.sgd.model.scenario import list_paces, read_values
 from spn.sgd.prediction.advice import Simulate
 from spn.sgd.prediction.basis import Basis
 from spn.sgd.prediction.findings import Cause
 from spn.sgd.prediction.fitting import OVERLOAD_FACTOR
-from spn.sgd.prediction.losses import TOLERANCE, Loss, find_timed_rate, waits_for_slowest
+from spn.sgd.prediction.losses import (
+    MINOR_SHARE,
+    TOLERANCE,
+    Loss,
+    find_timed_rate,
+    waits_for_slowest,
+)
 from spn.sgd.prediction.priors import Prior
 
 RECORD = "spn record on all ranks"
@@ -35,10 +42,26 @@ def describe_loss(basis: Basis, worst: Loss) -> str:
     reference = "the known inputs explain"
     if basis.evidence.is_relative and worst is not first:
         reference = f"expected from the run with {count(first.workers, 'worker')}"
+    limit = "Step times alone cannot show why."
+    if _may_wait_for_others(basis, worst):
+        limit = (
+            "The timer of communication cannot show why, as it includes the wait for slower ranks."
+        )
     return (
         f"With {count(worst.workers, 'worker')}, a step takes {format_time(worst.seconds)} longer "
-        f"than {reference}. Step times alone cannot show why."
+        f"than {reference}. {limit}"
     )
+
+
+def _get_timers(basis: Basis, loss: Loss) -> Timers | None:
+    return basis.given.job.timers.get(loss.workers) if basis.given.job else None
+
+
+def _may_wait_for_others(basis: Basis, loss: Loss) -> bool:
+    """Return whether the loss may lie in a timer of communication that includes waiting."""
+    timers = _get_timers(basis, loss)
+    seconds = timers.communication if timers and timers.includes_waiting else None
+    return seconds is not None and seconds >= (1 - MINOR_SHARE) * loss.seconds
 
 
 def list_causes(basis: Basis, worst: Loss, simulate: Simulate) -> tuple[Cause, ...]:
@@ -188,8 +211,10 @@ def _suspect_device(basis: Basis, worst: Loss) -> Iterator[Cause]:
 
 def _suspect_loader(basis: Basis, worst: Loss) -> Iterator[Cause]:
     given = basis.given
-    timers = given.job.timers.get(worst.workers) if given.job else None
-    if "loading" in given.params or (timers and timers.loading is not None):
+    timers = _get_timers(basis, worst)
+    # A rank's timer shows only its own loader.
+    is_remote = _may_wait_for_others(basis, worst)
+    if "loading" in given.params or (timers and timers.loading is not None and not is_remote):
         return
 
     def fits_shared(sharers: float) -> bool:
@@ -200,14 +225,20 @@ def _suspect_loader(basis: Basis, worst: Loss) -> Iterator[Cause]:
     if _fits_slow_worker(basis, worst) or any(map(fits_shared, (given.per_node, math.inf))):
         seconds = worst.step_time
         need = f"{format_time(seconds)} per step"
-        yield Cause("a slow data loader", need, "a run on synthetic data", seconds, seconds)
+        name = "another rank's loader" if is_remote else "a slow data loader"
+        yield Cause(name, need, "a run on synthetic data", seconds, seconds)
 
 
 def _suspect_computation(basis: Basis, worst: Loss) -> Iterator[Cause]:
     """Suspect that all devices compute more slowly than estimated, or because they share a host."""
     given = basis.given
     losses = basis.evidence.losses
-    factor = 1 + worst.seconds / _find_known_work(basis, worst)
+    work = _find_known_work(basis, worst)
+    timers = _get_timers(basis, worst)
+    communication = (timers and timers.communication) or 0.0
+    if communication and work + (1 - MINOR_SHARE) * worst.seconds > worst.step_time - communication:
+        return  # The timed rank has computed for less time than that.
+    factor = 1 + worst.seconds / work
     need = _describe_factor(factor, factor)
     is_general = not basis.evidence.is_relative and all(loss.is_major for loss in losses)
     if is_general and _fits_slow_worker(basis, worst):

@@ -57,7 +57,7 @@ def explain_prediction(
                 prediction,
                 results,
                 simulate_change,
-                only_repairs=is_open,
+                only_repairs=is_open or basis.evidence.doubts_links,
                 optimisations=optimisations,
             )
             changes, unconverged = select_changes(trials)

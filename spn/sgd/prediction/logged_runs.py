@@ -2,7 +2,8 @@
 
 A step that waits for data takes as long as the loader, whatever the network does. The fit therefore
 sees such a run without its wait, and the net adds the loader again. A timer of the communication
-counts as a further run that has no computation, so that it alone determines the link.
+counts as a further run that has no computation, so that it alone determines the link. If
+that timer includes the wait for slower ranks, the fitted rate is no finding (see `losses`).
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ a link, and no scaling loss. The time by which a run exceeds their step is its *
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 
 from spn.core.immutable import immutable
@@ -105,7 +105,9 @@ class Evidence:
     shows_compute : bool
         Whether anything shows how much of that run is computation.
     times_links : bool
-        Whether the links were fitted to a log's timer of communication.
+        Whether the links were fitted to a timer of communication that excludes the wait for other ranks.
+    doubts_links : bool
+        Whether they were fitted to one that includes it, and are far slower than the known ones.
     """
 
     losses: tuple[Loss, ...] = ()
@@ -113,6 +115,7 @@ class Evidence:
     is_relative: bool = False
     shows_compute: bool = True
     times_links: bool = False
+    doubts_links: bool = False
 
     @property
     def worst(self) -> Loss | None:
@@ -140,18 +143,25 @@ class Evidence:
 
 
 def weigh_evidence(
-    inputs: Inputs, runs: Sequence[FittedRun], context: Context, *, times_links: bool
+    inputs: Inputs, runs: Sequence[FittedRun], context: Context, *, timed: Collection[int]
 ) -> Evidence:
-    """Compare the runs with their known inputs."""
+    """Compare the runs with their known inputs.
+
+    `timed` has the sizes of the logged runs whose timers of communication were used in the fit.
+    """
     if not runs:
         return Evidence()
+    timers = inputs.job.timers if inputs.job else {}
+    # Any such timer shows how long its rank computes, but not always why the rest takes so long.
+    times_links = any(not timers[workers].includes_waiting for workers in timed)
     runs = sorted(runs, key=lambda x: x.run.workers)
     has_single = _has_single(inputs, runs)
-    timed = next((x for x in runs[0].values.items() if x[0].name == "compute"), None)
-    is_relative = timed is not None and (timed[0].is_unknown or has_single)
+    compute = next((x for x in runs[0].values.items() if x[0].name == "compute"), None)
+    is_free = compute is not None and (compute[0].is_unknown or has_single)
+    is_relative = is_free and (has_single or times_links or not timed)
     factor = 1.0
-    if timed and not is_relative:  # A traced or estimated pass is no slower than is plausible.
-        factor = min(1.0, timed[0].compute_value(Z) / timed[1])
+    if compute and not is_free:  # A traced or estimated pass is no slower than is plausible.
+        factor = min(1.0, compute[0].compute_value(Z) / compute[1])
     losses = []
     for x in runs:
         changes = _list_changes(inputs, x.values.items(), is_relative or has_single, times_links)
@@ -172,6 +182,18 @@ def weigh_evidence(
         is_relative=is_relative,
         shows_compute=not is_relative or has_single or has_timed_links or times_links,
         times_links=times_links,
+        doubts_links=not times_links
+        and any(_has_slow_link(inputs, x) for x in runs if x.run.workers in timed),
+    )
+
+
+def _has_slow_link(inputs: Inputs, run: FittedRun) -> bool:
+    """Return whether the fit has made a link far slower than it is known to be."""
+    return any(
+        prior.is_rate
+        and not prior.is_unknown
+        and value < SLOW_LINK_LIMIT * _find_known_rate(inputs, prior, value)
+        for prior, value in run.values.items()
     )
 
 

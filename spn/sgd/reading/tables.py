@@ -51,7 +51,7 @@ def read_logged_job(
         workers = groups.complete().devices
     smaller_runs = {size: own.step for size, own in timers.items()}
     if steps and not table.is_local:
-        timers[workers] = _average_timers(table.runs)
+        timers[workers] = _average_timers(trace, table.runs)
     job = Profile(
         steps=steps,
         logged_workers=0 if table.is_local else workers,
@@ -74,11 +74,15 @@ def _shows_size(trace: Trace) -> bool:
     return not trace.is_table() or states_size or has_all_ranks or has_rank_column
 
 
-def _average_timers(runs: Sequence[Run]) -> Timers:
+def _average_timers(trace: Trace, runs: Sequence[Run]) -> Timers:
     """Return the mean times of the files of one run. Each timer counts in the files that have it."""
     parts = group_pairs((kind, times) for run in runs for kind, times in run.timers.items())
     means = {kind: float(np.concatenate(own).mean()) * NS for kind, own in parts.items()}
-    return Timers(step=float(_list_seconds(runs).mean()), **means)
+    files = [trace.parts[run.part] for run in runs if "communication" in run.timers]
+    includes_waiting = not all(file.about.get("excludes_waiting") for file in files)
+    return Timers(
+        step=float(_list_seconds(runs).mean()), includes_waiting=includes_waiting, **means
+    )
 
 
 def _separate_runs(
@@ -123,7 +127,7 @@ def _separate_runs(
         options = " ".join(f"--measured {size or 'WORKERS'}={means[size]:.4g}s" for size in smaller)
         help = f"give only {paths[largest]}, and add {options}"
         raise make_job_error(f"the files are of different runs, with steps of {steps}", help=help)
-    timers = {size: _average_timers(by_size[size]) for size in smaller}
+    timers = {size: _average_timers(trace, by_size[size]) for size in smaller}
     return table._replace(runs=by_size[largest]), timers
 
 

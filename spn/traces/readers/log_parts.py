@@ -30,6 +30,7 @@ _NAMES: Final = {
     "communication": r"comms?|communication|(?:(?:bwd|backward|(?:backward.)?params|grads?).)?"
     r"(?:all.?reduce|reduce.scatter)|(?:all.)?grad(?:ient)?s?.sync",
 }
+_EXCHANGES: Final = ("communication", "gather")
 _NAME: Final = (
     r"(?<![a-z\d_-])(?:(?:avg|mean)_)?(?P<prefix>t_|time_)?"
     rf"(?:{'|'.join(f'(?P<{kind}>{names})' for kind, names in _NAMES.items())})"
@@ -56,6 +57,7 @@ class PartLine(NamedTuple):
     kind: str
     seconds: float
     follows: bool  # whether it is printed after the line of its step
+    is_least: bool = False  # whether it is the minimum over the ranks
 
 
 def find_breakdown(position: int, lower: str) -> Iterator[PartLine]:
@@ -67,10 +69,16 @@ def find_breakdown(position: int, lower: str) -> Iterator[PartLine]:
         kind = _get_kind(match)
         if follows or kind != "update":  # DeepSpeed's optimizer_step is only a part of its step.
             # The rank that communicates for the shortest time has not waited for others.
-            value = match["least"] if kind in ("communication", "gather") else None
-            yield PartLine(position, kind, parse_number(value or match["value"]) / 1e3, follows)
+            least = match["least"] if kind in _EXCHANGES else None
+            seconds = parse_number(least or match["value"]) / 1e3
+            yield PartLine(position, kind, seconds, follows, is_least=bool(least))
     if not follows and (update := _DEEPSPEED_UPDATE.search(lower)):
         yield PartLine(position, "update", parse_number(update[1]) / 1e3, follows)
+
+
+def excludes_waiting(breakdowns: Sequence[PartLine]) -> bool:
+    """Return whether communication is timed as the minimum over the ranks."""
+    return {timer.is_least for timer in breakdowns if timer.kind in _EXCHANGES} == {True}
 
 
 def _get_kind(match: re.Match[str]) -> str:
@@ -126,7 +134,7 @@ def _assign_breakdowns(positions: Ints, breakdowns: Sequence[PartLine]) -> dict[
     """Return for each step line the mean of the timers that belong to it."""
     parts = {}
     for kind in {timer.kind for timer in breakdowns}:
-        own, _, seconds, follows = map(
+        own, _, seconds, follows, _ = map(
             np.array, zip(*(t for t in breakdowns if t.kind == kind), strict=True)
         )
         rows = np.searchsorted(positions, own) - follows

@@ -26,7 +26,7 @@ from spn.traces.readers.log_formats import (
     match_line,
     parse_number,
 )
-from spn.traces.readers.log_parts import PartLine, find_breakdown, read_parts
+from spn.traces.readers.log_parts import PartLine, excludes_waiting, find_breakdown, read_parts
 from spn.traces.readers.log_series import PATTERN_HELP, Line, Series, choose_series
 from spn.traces.readers.log_sizes import describe_run
 from spn.traces.readers.log_text import clean_lines
@@ -101,6 +101,7 @@ def read(source: Source, options: Options) -> Trace:
         table.problem(MIXED_SIZES, mixture)
     about = {"matched": str(chosen), "rates": _read_rates(chosen), **run}
     about["timers"] = read_parts(chosen, breakdowns)
+    about["excludes_waiting"] = excludes_waiting(breakdowns)
     origin = Origin(
         path=source.path, format="training log", events=n_lines, sha256=source.sha256, about=about
     )

@@ -90,6 +90,16 @@ def write_timed(folder, workers, **seconds):
     return write(folder, lines, workers)
 
 
+def write_megatron(folder, workers, compute, least):
+    """Write 30 steps with the shortest and the longest communication of the ranks."""
+    lines = [
+        f" iteration {i}/ 100 | elapsed time per iteration (ms): {x * (compute + least):.1f} |\n"
+        f"    all-grads-sync .......: ({x * least:.2f}, {1.1 * x * least:.2f})"
+        for i, x in enumerate(np.random.default_rng(1).normal(1e3, 2, 30))
+    ]
+    return write(folder, lines, workers)
+
+
 def predict(logs, workers, **options):
     params = {"size": "166 MB", "per_node": 8} | options.pop("params", {})
     options = {"bandwidth": "100 Gbit/s", "seed": 1, "n_jobs": 1, "percentiles": False} | options
@@ -145,7 +155,7 @@ def test_timer_of_communication_gives_the_link(tmp_path):
 @pytest.mark.heavy
 def test_timers_of_two_runs_tell_computation_from_the_link(tmp_path):
     """The link delivers 1 GB/s in both runs, but the larger one computes for 0.1 s longer."""
-    logs = [write_timed(tmp_path, 2, comm=0.166), write_timed(tmp_path, 8, comm=0.2905, fwd=0.1)]
+    logs = [write_megatron(tmp_path, 2, 0.3, 0.166), write_megatron(tmp_path, 8, 0.4, 0.2905)]
     prediction = predict(logs, [2, 8], params={"per_node": 1}, bandwidth="25 Gbit/s")
     assert prediction["step_time"][1] == pytest.approx(0.6905, rel=0.02)
     assert prediction.breakdowns[0].parts["network"] == pytest.approx(0.2905, rel=0.1)
@@ -163,3 +173,46 @@ def test_timer_that_misses_overlapped_transfers_is_not_used(tmp_path):
 def test_logged_update_is_that_of_a_shard(tmp_path):
     prediction = predict(write_timed(tmp_path, 8, optimizer=0.05), [1, 8], mechanism="zero1")
     assert prediction["step_time"] == pytest.approx([0.3 + 8 * 0.05, 0.35], rel=0.03)
+
+
+RING = {"params": {"per_node": 1}, "bandwidth": "25 Gbit/s"}  # 8 workers need 93 ms for 166 MB
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("others", [{}, {"data": 0.002}])
+def test_timer_of_one_rank_names_no_cause(tmp_path, others):
+    prediction = predict(write_timed(tmp_path, 8, comm=0.7, **others), 8, **RING)
+    (breakdown,) = prediction.breakdowns
+    assert breakdown.bottleneck == "unknown"
+    assert breakdown.parts["unexplained"] == pytest.approx(0.7 - 0.093, rel=0.03)
+    names = [cause.name for cause in prediction.causes]
+    assert names == ["a slow network", "one slow device", "another rank's loader"]
+    assert not prediction.changes
+
+
+@pytest.mark.heavy
+def test_short_timer_of_one_rank_gives_no_advice_on_a_far_faster_network(tmp_path):
+    log = write_timed(tmp_path, 8, comm=0.03)
+    prediction = predict(log, 8, params={"per_node": 1, "size": "5 MB"}, bandwidth="25 Gbit/s")
+    assert not prediction.changes
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("is_minimum", [True, False])
+def test_minimum_of_the_ranks_or_the_nominal_rate_shows_the_network(tmp_path, is_minimum):
+    log = (
+        write_megatron(tmp_path, 8, 0.3, 0.7) if is_minimum else write_timed(tmp_path, 8, comm=0.6)
+    )
+    params = {"per_node": 1, "size": "166 MB" if is_minimum else "1 GB"}
+    prediction = predict(log, 8, params=params, bandwidth="25 Gbit/s")
+    assert prediction.breakdowns[0].bottleneck == "network"
+    assert "double the bandwidth" in str(prediction)
+    assert not prediction.causes
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("workers", [8, 32])
+def test_gain_from_a_logged_wait_states_its_conditions(tmp_path, workers):
+    text = " ".join(str(predict(write_timed(tmp_path, 8, data=0.5), workers, **RING)).split())
+    assert "whether the device works during that wait" in text
+    assert ("the network is as assumed" in text) == (workers != 8)
