@@ -27,6 +27,7 @@ from spn.sgd.model.memory import Memory, estimate_memory
 from spn.sgd.model.scenario import ROW, add_scaling_loss, parameter_values, simulate_configurations
 from spn.sgd.planning.candidates import Candidate, add_recomputation
 from spn.sgd.planning.result import TOLERANCE, Goal, Rank
+from spn.sgd.prediction.anchoring import follow_runs
 
 # These limits are judgements that trade the accuracy of the front for time (docs/how-to/plan.md).
 SCREENING_PRECISION = 0.02
@@ -120,7 +121,10 @@ class Search:
 
     def get_duration(self, candidate: Candidate) -> float:
         """Return the simulated seconds of the run."""
-        steps = self.results[candidate]["steps"]
+        result = self.results[candidate]
+        if candidate.basis.is_anchored and result["steps"] > 0:
+            result, _ = follow_runs(candidate.basis, candidate.plan, result)
+        steps = result["steps"]
         return candidate.length.time(candidate.plan.workers / steps) if steps > 0 else math.inf
 
     def rank(self, candidate: Candidate, duration: float | None = None) -> Rank:

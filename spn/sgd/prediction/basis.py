@@ -16,7 +16,7 @@ from dataclasses import field, replace
 from functools import partial
 
 from spn.core.errors import require
-from spn.core.formatting import count, format_memory
+from spn.core.formatting import count, format_memory, format_time
 from spn.core.immutable import immutable
 from spn.core.note import Note, NoteKind
 from spn.experiments.runner import Context
@@ -37,7 +37,7 @@ from spn.sgd.prediction.logged_runs import (
     find_logged_run,
     restore_runs,
 )
-from spn.sgd.prediction.losses import Evidence, weigh_evidence
+from spn.sgd.prediction.losses import Evidence, Loss, weigh_evidence
 from spn.sgd.prediction.measured import Run, check_passes
 from spn.sgd.prediction.posterior import CalibratedInputs, Posterior
 from spn.sgd.prediction.priors import list_priors
@@ -88,6 +88,13 @@ class Basis:
     def runs(self) -> list[Run]:
         """The measured runs."""
         return [run for run, _ in self.posterior.runs]
+
+    @property
+    def is_anchored(self) -> bool:
+        """Whether the estimates follow the runs, because no inputs reproduce what these lose."""
+        # A logged wait for data is left out of its run, and would hide what the rest loses.
+        waits = any(x.fitted.run.plan.overrides.get("loading") == 0 for x in self.evidence.losses)
+        return self.posterior.is_missed and self.evidence.is_only_slower and not waits
 
     def move(self, given: Inputs) -> Basis:
         """Return the basis for the same job on another network, on which nothing was measured."""
@@ -172,12 +179,25 @@ def _add_evidence(basis: Basis, substitutes: Substitutes, context: Context) -> B
     runs = [x for x in posterior.fitted_runs if x.run.plan not in timers]
     context = replace(context, seed=FIT_SEED)
     evidence = weigh_evidence(basis.given, runs, context, timed={plan.workers for plan in timers})
-    if posterior.explanations:
+    basis = replace(basis, evidence=evidence)
+    if basis.is_anchored and evidence.worst:
+        posterior = replace(posterior, warnings=(_warn_anchored(evidence.worst),))
+    elif posterior.explanations:
         warning = warn_implausible(
             posterior.explanations, posterior.deciding_workers, lists_others=not evidence.worst
         )
         posterior = replace(posterior, warnings=(*posterior.warnings, warning))
-    return replace(basis, posterior=posterior, evidence=evidence)
+    return replace(basis, posterior=posterior)
+
+
+def _warn_anchored(worst: Loss) -> Note:
+    message = (
+        f"{worst.plan.label} took {format_time(worst.step_time)} per step, of which "
+        f"{format_time(worst.seconds)} have a cause that the model does not reproduce. The estimates "
+        "therefore follow the measured runs, and assume that the loss grows no further beyond them. "
+        "Check that the runs have the same batch per worker and the given settings"
+    )
+    return make_caveat(message, "W0809", worst.seconds / worst.step_time)
 
 
 def _warn_impossible_runs(inputs: Inputs, runs: Sequence[Run]) -> Iterator[Note]:

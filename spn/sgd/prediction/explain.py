@@ -91,13 +91,16 @@ def add_breakdowns(
         if changes and (breakdown := split_known(basis.inputs, plan, result, changes, simulate))
     }
     others = {plan: result for plan, result in cases.items() if plan not in partial_splits}
-    whole = break_down(basis.inputs, others, simulate, context, percentiles)
+    # An estimate that follows the runs contains no fitted scaling loss.
+    inputs = basis.inputs.with_params(changes) if basis.is_anchored else basis.inputs
+    whole = break_down(inputs, others, simulate, context, percentiles)
     by_plan = partial_splits | dict(zip(others, whole, strict=True))
     doubted = {plan for plan in others if _is_contradicted(evidence, by_plan[plan])}
     guessed = {plan for plan in others if _rests_on_guess(basis, plan, by_plan[plan])}
     by_plan |= {plan: replace(by_plan[plan], bottleneck=UNKNOWN) for plan in doubted | guessed}
     prediction = replace(prediction, breakdowns=tuple(by_plan[plan] for plan in cases))
-    if (worst := evidence.worst) and (partial_splits or doubted or prediction.alerts):
+    is_open = partial_splits or doubted or prediction.alerts or basis.is_anchored
+    if (worst := evidence.worst) and is_open:
         causes = list_causes(basis, worst, partial(try_plans, basis.given, context=context))
         return replace(prediction, unexplained=describe_loss(basis, worst), causes=causes)
     if evidence.is_single_step:

@@ -20,7 +20,7 @@ from spn.sgd.model.scenario import TrainingPlan, list_paces, read_values, try_pl
 from spn.sgd.prediction.basis import Basis
 from spn.sgd.prediction.fitting import MIN_LOAD, SIGNIFICANT_SLOWDOWN, SUSPECT_SCORE
 from spn.sgd.prediction.intervals import Outcome, Z
-from spn.sgd.prediction.losses import Loss, apply_known, waits_for_slowest
+from spn.sgd.prediction.losses import TOLERANCE, Loss, apply_known, waits_for_slowest
 from spn.sgd.prediction.sensitivity import WIDE_RATIO, Effects
 
 MARGIN = math.exp(Z * RUN_ERROR)  # A real run differs from the time that its cause predicts.
@@ -158,6 +158,19 @@ def _count_sharers(basis: Basis) -> float:
     return given.per_node
 
 
+def _fits_global_resource(basis: Basis) -> bool:
+    """Return whether the largest run may have saturated a resource that all workers share.
+
+    Nearly any slow run across nodes fits that, and is far more often due to the network. So the
+    throughput must have stopped rising, or no input may explain the loss.
+    """
+    *others, last = basis.evidence.losses
+    pace = last.step_time / last.work / last.workers
+    limits = [(x, pace * x.work * x.workers) for x in others]
+    is_flat = any(x.workers < last.workers and x.step_time - t < TOLERANCE * t for x, t in limits)
+    return (is_flat or basis.is_anchored) and all(x.agrees_with(seconds) for x, seconds in limits)
+
+
 def _extend_upwards(
     basis: Basis, plan: TrainingPlan, outcome: Outcome, known_share: float
 ) -> Iterator[float]:
@@ -167,6 +180,8 @@ def _extend_upwards(
     # Workers that wait for nobody lose much only to a shared resource, unless even one alone does.
     if waits_for_slowest(last.plan) or last.fits_one_worker or basis.evidence.losses[0].is_major:
         yield max(steady, known_share * outcome.step_time)
+    if _fits_global_resource(basis):
+        yield steady * plan.workers / last.workers
     sharers = _count_sharers(basis)
     before = min(last.workers, sharers)
     after = min(plan.workers, sharers)
@@ -192,7 +207,9 @@ def _interpolate(basis: Basis, plan: TrainingPlan, outcome: Outcome) -> Iterator
     sharers = _count_sharers(basis)
     if is_same and smaller.workers < sharers:
         yield max(_scale(smaller, outcome), _saturate(basis, larger, plan, outcome))
-    if is_same and larger.workers <= sharers:
+    if basis.is_anchored:  # A slow device may be the first or the last of the added ones.
+        yield from (_scale(smaller, outcome), _scale(larger, outcome))
+    elif is_same and larger.workers <= sharers:
         yield _scale(larger, outcome)
 
 

@@ -171,6 +171,7 @@ def fit_runs(
         deciding_workers=_choose_deciding_run(explanations) if scores else 0,
         misfit=misfit,
         warnings=tuple(warnings),
+        is_missed=bool(warnings),
         is_contradicted=is_contradicted,
     )
 

@@ -127,6 +127,12 @@ class Evidence:
         )
 
     @property
+    def is_only_slower(self) -> bool:
+        """Whether some run loses time, and none is faster than its known inputs allow."""
+        is_faster = any(x.seconds < -TOLERANCE * x.step_time for x in self.losses)
+        return self.worst is not None and (self.is_relative or not is_faster)
+
+    @property
     def is_single_step(self) -> bool:
         """Whether all that is known about the time is the whole step of one distributed job."""
         return not self.shows_compute and len({loss.workers for loss in self.losses}) == 1

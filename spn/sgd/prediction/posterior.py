@@ -108,6 +108,8 @@ class Posterior:
         The error of the worst run's log step time that noise does not explain.
     warnings : tuple
         Contradictions between the runs and the model or its inputs.
+    is_missed : bool
+        Whether the closest model misses a run by more than noise explains.
     is_contradicted : bool
         Whether the runs remain unexplained, or overrule a measured input.
     """
@@ -122,6 +124,7 @@ class Posterior:
     deciding_workers: int = 0
     misfit: float = 0.0
     warnings: tuple[Note, ...] = ()
+    is_missed: bool = False
     is_contradicted: bool = False
 
     def apply(self, inputs: Inputs) -> CalibratedInputs:

@@ -43,6 +43,7 @@ from spn.sgd.model.scenario import (
 from spn.sgd.model.settings import Values
 from spn.sgd.model.terms import measure_length, solve_failures
 from spn.sgd.prediction import intervals, verdicts
+from spn.sgd.prediction.anchoring import find_misfit, follow_runs, weigh_inputs
 from spn.sgd.prediction.assumptions import list_assumptions, mark_undetermined
 from spn.sgd.prediction.basis import Basis
 from spn.sgd.prediction.caveats import find_caveats
@@ -97,7 +98,7 @@ def predict_plans(
         # A nested limit turns the deadline into an error.
         with suppress(budget.TimeLimitError), budget.limit(None):
             bounds = bound_plans(basis, summaries, context)
-            effects = measure_effects(calibrated, summaries, context)
+            effects = _find_effects(basis, summaries, context)
     if not effects:
         warnings.append(
             make_caveat("no time was left to widen the intervals for uncertain inputs", effect=1)
@@ -145,6 +146,15 @@ def predict_plans(
     return prediction.with_notes(*notes, *caveats, *violations), results
 
 
+def _find_effects(
+    basis: Basis, outcomes: Mapping[TrainingPlan, intervals.Outcome], context: Context
+) -> dict[TrainingPlan, Effects]:
+    """Return how much each uncertain input can change the estimate of each plan."""
+    effects = measure_effects(basis.calibrated, outcomes, context)
+    weights = {plan: weigh_inputs(basis, plan, outcomes[plan]) for plan in effects}
+    return {plan: {p: weights[plan] * x for p, x in effects[plan].items()} for plan in effects}
+
+
 def _match_rows(plans: Sequence[TrainingPlan], table: ResultTable) -> dict[TrainingPlan, Row]:
     """Return the row of each finished plan. An interrupted table lacks some."""
     remaining = iter(plans)
@@ -168,7 +178,7 @@ def add_interval(
 ) -> Result:
     """Return a result in the user's terms, with intervals that contain the step times `bounds`."""
     inputs = basis.inputs
-    outcome = intervals.summarise_result(inputs, plan, result)
+    result, outcome = follow_runs(basis, plan, result)
     simulated = result.measures["steps"]
     ends = *_find_interval(basis, plan, simulated, outcome, effects), *bounds
     shortest = min(ends)
@@ -229,7 +239,7 @@ def _list_common_errors(
 ) -> tuple[float, float, float]:
     """Return the relative half-widths that result from misfit, drift and noise."""
     inputs = basis.inputs
-    misfit = max(basis.posterior.misfit, basis.replay.misfit if basis.replay else 0.0)
+    misfit = max(find_misfit(basis, plan), basis.replay.misfit if basis.replay else 0.0)
     largest_run = max((run.workers for run in basis.runs), default=0)
     observed = max(largest_run, inputs.job.layout.devices if inputs.job else 1)
     drift = estimate_drift(basis.calibrated, plan, outcome, observed)
@@ -256,7 +266,7 @@ def _explain_width(
     is_run = any(run.workers == plan.workers for run in basis.runs)
     if not rates[plan].high > WIDE_RATIO * rates[plan].low or (is_run and basis.evidence.worst):
         return ""
-    outcome = intervals.summarise_result(basis.inputs, plan, results[plan])
+    _, outcome = follow_runs(basis, plan, results[plan])
     simulated = results[plan].measures["steps"]
     misfit, drift, noise = _list_common_errors(basis, plan, simulated, outcome)
     add_run = "To narrow it, time a run near that size and add it with --measured"
