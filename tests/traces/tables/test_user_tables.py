@@ -214,7 +214,7 @@ def test_short_transfer_is_not_lost_in_sampling_error(tmp_path: Path, seed: int)
     """A ring of 8 sends 2 * 7/8 of 1 MB at 100 Gbit/s, which takes 0.14 ms."""
     result = spn.predict(
         write(tmp_path, WARM), workers=8, bandwidth="100 Gbit/s", params={"size": "1 MB"},
-        warmup=0, seed=seed,
+        layout="data=1", warmup=0, seed=seed,
     )  # fmt: skip
     assert result.breakdowns[0].parts["network"] == pytest.approx(0.14e-3, abs=1e-8)
 
