@@ -11,7 +11,7 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from dataclasses import replace
-from statistics import fmean
+from statistics import fmean, median
 
 import numpy as np
 
@@ -55,7 +55,7 @@ def _estimate_step(basis: Basis, plan: TrainingPlan, outcome: Outcome) -> float:
     smaller = [x.step_time for x in alike if x.workers < plan.workers][-1:]
     larger = [x.step_time for x in alike if x.workers > plan.workers][:1]
     if smaller and larger:
-        return float(np.clip(seconds, *sorted(smaller + larger)))
+        return median([seconds, *smaller, *larger])
     if smaller and waits_for_slowest(plan):
         return max(seconds, *smaller)
     return min([seconds, *larger]) if seconds > 0 else outcome.step_time
