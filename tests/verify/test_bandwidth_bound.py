@@ -26,8 +26,9 @@ def test_every_trace(name):
         job = spn.read_profile(TRACES[name], size=102e6)
     except spn.DataError as error:
         pytest.skip(error.diagnostics[0].message)
+    layout = "data=1" if job.lacks_size else None
     for mechanism in sorted({job.mechanism, "all-reduce"}):
-        check_bandwidth_bound(TRACES[name], mechanism)
+        check_bandwidth_bound(TRACES[name], mechanism, layout=layout)
 
 
 @pytest.mark.parametrize("mechanism", TRAFFIC)
@@ -37,4 +38,4 @@ def test_every_mechanism(tmp_path, source, mechanism):
         files = TRACES["logs/nanogpt_cpu_60iters.log"]
     else:
         files = write_job(tmp_path, buckets=2, call="nccl:all_reduce", shapes=False)
-    check_bandwidth_bound(files, mechanism)
+    check_bandwidth_bound(files, mechanism, layout="data=1" if source == "log" else None)

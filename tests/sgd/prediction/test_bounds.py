@@ -34,7 +34,7 @@ TRAFFIC = {
 }
 
 
-def check_bandwidth_bound(files, mechanism):
+def check_bandwidth_bound(files, mechanism, layout=None):
     """The link is so slow that it dominates any trace. The margin is twice the precision."""
     params, multiple = TRAFFIC[mechanism]
     job = spn.read_profile(files, size=102e6)
@@ -44,7 +44,9 @@ def check_bandwidth_bound(files, mechanism):
     if job.machine_devices > tensor:  # The workers would share a machine, and avoid the slow link.
         params = params | {"per_node": tensor}
     options = {"workers": WORKERS * tensor, "bandwidth": 1e6, "precision": 0.05}
-    prediction = predict(files, mechanism=mechanism, params={"size": 102e6, **params}, **options)
+    prediction = predict(
+        files, mechanism=mechanism, params={"size": 102e6, **params}, layout=layout, **options
+    )
     values = {a.name: a.value for a in prediction.assumptions}
     if "activation" not in params:
         multiple *= values.get("compression", 1) / values.get("period", 1)
