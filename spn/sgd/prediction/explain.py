@@ -88,7 +88,8 @@ def add_breakdowns(
     partial_splits = {
         plan: breakdown
         for plan, result in cases.items()
-        if changes and (breakdown := split_known(basis.inputs, plan, result, changes, simulate))
+        if (changes or basis.is_anchored)
+        and (breakdown := split_known(basis.inputs, plan, result, changes, simulate))
     }
     others = {plan: result for plan, result in cases.items() if plan not in partial_splits}
     # An estimate that follows the runs contains no fitted scaling loss.
