@@ -317,3 +317,14 @@ def test_saved_forms(read, form):
 def test_bars_that_have_lost_their_carriage_returns(read):
     text = "".join(write_trainer((20,), False)).replace("\r", "")
     assert read([text]).step_time == pytest.approx(2, rel=0.01)
+
+
+def test_running_mean_of_a_loader_that_stalls_every_fourth_step(tmp_path):
+    """The printed steps alternate between 0.2 s and 1 s, and the mean step is 0.2 + 0.8 / 4."""
+    times = 0.2 + 0.8 * (np.arange(600) % 4 == 0) + 4 * (np.arange(600) == 0)
+    lines = (
+        f"Epoch: [0][{i + 1:4}/5005]\tTime {times[i]:6.3f} ({times[: i + 1].mean():6.3f})"
+        for i in range(0, 600, 10)
+    )
+    (path := tmp_path / "train.log").write_text("\n".join(lines))
+    assert spn.read_trace(path).duration_ns.mean() / 1e9 == pytest.approx(0.4, rel=0.01)

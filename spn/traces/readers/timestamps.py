@@ -11,7 +11,7 @@ from typing import NamedTuple
 import numpy as np
 
 from spn.core.arrays import Flags, Floats
-from spn.traces.statistics import CLOCK_TOLERANCE
+from spn.traces.statistics import CLOCK_TOLERANCE, TIMER_TOLERANCE
 
 MIN_SPAN = 10  # seconds, over which timestamps in whole seconds are accurate to 10 %
 CLOCK_WINS = "step time taken from the clock"
@@ -117,7 +117,9 @@ def compare_with_clock(
     # Each stretch of consecutive intervals has its own rounding error.
     rounding = resolution * math.sqrt((steady & ~np.roll(steady, 1)).sum())
     error = stated * _estimate_sampling_error(seconds[steady], gaps[steady])
-    if abs(stated - elapsed) <= max(CLOCK_TOLERANCE * elapsed, rounding + 3 * error):
+    # If the printed steps are too few to give the mean, the clock is the better estimate anyway.
+    sampling = min(3 * error, TIMER_TOLERANCE * stated)
+    if abs(stated - elapsed) <= max(CLOCK_TOLERANCE * elapsed, rounding + sampling):
         return ClockCheck(is_confirmed=bool(elapsed > MIN_SPAN and error < 0.1 * stated))
     # A pause explains only a slower clock. Buffered lines get their timestamps in bursts.
     may_be_pause = elapsed > stated and (steady.sum() < 2 or paused[steady].any())
@@ -145,7 +147,12 @@ def _select_steady(
     # The rounding of a coarse clock is no spread, and allows just one more tick.
     is_coarse = np.median(intervals[rows]) < MIN_SPAN * resolution
     limits = (min(limit, 2 * usual) if is_coarse else limit) * expected + resolution
-    is_long = rows & (intervals > limits)
+    # Where the printed steps vary, a fast one does not make its interval a pause.
+    spread = np.ptp(np.quantile(expected[rows] / gaps[rows], [0.1, 0.9]))
+    usual_length = np.quantile(intervals[rows] / gaps[rows], 0.5, method="lower") * gaps
+    is_long = rows & (
+        intervals > np.maximum(limits, (1 + CLOCK_TOLERANCE) * usual_length + spread * (gaps > 1))
+    )
     spacings = np.diff(np.cumsum(np.where(rows, gaps, 0))[is_long])
     steps = gaps[rows].sum()
     is_frequent = len(spacings) > 1 and spacings.sum() > steps / 2
