@@ -112,8 +112,6 @@ def _read_table(
             raise
         # A table of runs takes no options.
         help = "edit the table so that it has one reading" if "--" in first.help else first.help
-        if first.message.endswith("no header"):
-            help = "write one row for each run, below a header such as GPUs,samples/s"
         raise make_run_error(
             "the measured runs", f"cannot be read: {first.message}", help
         ) from None

@@ -152,7 +152,8 @@ def separate_header(
     if position is None:
         if (width := max(sum(map(bool, cells)) for _, cells in top)) > 1:
             message = f"{path} has {width} columns and no header"
-            raise make_meaning_error(message, help="add a header line that names them")
+            help = "add a header line that names them, and write one row for each measurement"
+            raise make_meaning_error(message, help=help)
         return [], ((line, [max(cells)]) for line, cells in chain(top, rows))
     header = top[position]
     titles = [" ".join(title.split()) for title in header[1]]

@@ -138,7 +138,7 @@ def test_steps_per_second_are_a_sum_unless_workers_are_synchronous():
         ("nodes,gpus,step_s\n1,2,1\n2,8,1.3", "-p per_node=4"),
         ("gpus,FP32 (img/s),AMP (img/s)\n8,200,400", "contradicts itself"),
         ("gpus,throughput (k tokens/s)\n8,204.8", "in thousands"),
-        ("GPUs,1,2,4\nimages/s,160,305,582", "one row for each run"),
+        ("GPUs,1,2,4\nimages/s,160,305,582", "one row for each measurement"),
         ("replicas,gpus,step_s\n4,8,1.25", "different numbers"),
         ("gpus,step_s\n8,OOM\n4,1\n2,1", "line 2: 'OOM'"),
         ("gpus;step_s\n8;1,250", "may mean 1.2500 or 1250"),
