@@ -56,6 +56,9 @@ _SPOKEN = re.compile(r"(?P<value>.+) on (?P<workers>\d+)(?i: (?:gpu|worker|devic
 _LISTED = re.compile(r"\d\s*[=:]| on \d")
 # A comma between digits, as in 72,000, does not separate runs.
 _SEPARATOR = re.compile(r"(?<=\D),|, | and ")
+_LAYOUT_HELP = (
+    "give one table with one row for each measurement, below a header such as GPUs,step time (ms)"
+)
 _NODES = re.compile(r"(?i)(n|num|#)?[ _]?(nodes|machines|hosts)")
 _PER_NODE = re.compile(r"(?i)(gpus|devices|workers)( ?/ ?|[ _]per[ _])(node|machine|host)")
 _GLOBAL_BATCH = re.compile(r"(global|total|effective) batch( size)?")
@@ -104,14 +107,15 @@ def _read_table(
     path = os.fspath(source) if is_file else "the table of measured runs"
     try:
         sheet = _open_sheet(source, path, warnings)
+        sheet.takes_options = False
         columns = list(load_columns(sheet, parse_header(sheet.titles)).values())
         rows = _convert_columns(columns, parameters, warnings, keeps_numbers=not is_file)
     except DataError as error:
         first = error.diagnostics[0]
         if first.code == "E0842":
             raise
-        # A table of runs takes no options.
-        help = "edit the table so that it has one reading" if "--" in first.help else first.help
+        # The reader's advice on a table's meaning names options, which a table of runs lacks.
+        help = _LAYOUT_HELP if first.code == "E0806" else first.help
         raise make_run_error(
             "the measured runs", f"cannot be read: {first.message}", help
         ) from None

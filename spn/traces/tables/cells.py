@@ -134,7 +134,7 @@ def find_mark(series: Series) -> str:
     decimal = number.replace(",", ".")
     problem = f"is ambiguous: it may mean {decimal}0 or {decimal.replace('.', '')}"
     help = f"write one of those, or give {advise_option('decimal', 'point', 'comma')}"
-    raise series.make_error(row, problem, help)
+    raise series.make_error(row, problem, help if sheet.takes_options else "write one of those")
 
 
 def parse_numbers(series: Series) -> Floats:

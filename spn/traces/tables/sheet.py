@@ -51,6 +51,8 @@ class Sheet:
         What separates the cells of a text file.
     is_typed : bool
         Whether the file stores numbers as such, so that their notation is Python's.
+    takes_options : bool
+        Whether an error may advise one of the `options`.
     sample : list of (int, list of str)
         The first rows, which `rows` yields too.
     """
@@ -62,6 +64,7 @@ class Sheet:
     report: Report
     separator: str = ""
     is_typed: bool = False
+    takes_options: bool = True
     sample: list[Row] = field(init=False)
 
     def __post_init__(self) -> None:
