@@ -146,5 +146,5 @@ if __name__ == "__main__":  # The scripts in .ci import this file.
             )
         ],
         cmdclass={"build_ext": BuildKernels, "build_py": BuildWithData},
-        setup_requires=["ziglang>=0.13"] if needs_zig() else [],
+        setup_requires=["ziglang>=0.17"] if needs_zig() else [],
     )

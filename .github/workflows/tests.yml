@@ -23,10 +23,10 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11" # the oldest supported one, for which mypy checks the types
+          python-version-file: .python-version
       - uses: actions/setup-node@v6
         with:
-          node-version: "22"
+          node-version: "26"
       - run: .ci/run
 
   other-systems:
@@ -42,6 +42,6 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.13"
+          python-version-file: .python-version
       - run: python -m pip install -e ".[test]"
       - run: python -m pytest -n 2 --dist worksteal

@@ -272,7 +272,7 @@ def parse_options(texts: Iterable[str] | None) -> dict[str, Any]:
         description, parse = OPTION_TYPES[name]
         try:
             options[name] = parse(text)
-        except (ValueError, BadParameter):
+        except ValueError, BadParameter:
             raise BadParameter(
                 f"{name} must be {description}, got {text!r}", param_hint="-O"
             ) from None

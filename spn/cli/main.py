@@ -67,7 +67,7 @@ def _run(argv: list[str], *, owns_process: bool) -> int:
         name = f" {argv[0]}" if argv and argv[0] in COMMANDS else ""
         print_error(error.format_message(), f"see `spn{name} --help`")
         return Code.USAGE
-    except (KeyboardInterrupt, RunInterruptedError):
+    except KeyboardInterrupt, RunInterruptedError:
         print_error("interrupted")
         return Code.INTERRUPTED
     except BrokenPipeError:

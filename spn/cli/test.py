@@ -157,7 +157,7 @@ class Test(ModelCommand):
             for path in paths:
                 reports.append(_FileReport(path))
                 self._test(reports[-1])
-        except (KeyboardInterrupt, RunInterruptedError):
+        except KeyboardInterrupt, RunInterruptedError:
             interrupted = True
         if self.json:
             print_json([report.to_dict() for report in reports])

@@ -21,12 +21,9 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import wraps
 from numbers import Real
-from typing import ParamSpec, TypeVar, cast
+from typing import cast
 
 from spn.core.errors import AnalysisError, LimitExceededError, SpnError, make_error
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 WORK_PER_SECOND = 1_000_000
 OPERATIONS_PER_UNIT = 1000  # multiplications in compiled code
@@ -235,7 +232,7 @@ def limit(seconds: float | None) -> AbstractContextManager[None]:
     return _until(min(_deadline.get(), time.monotonic() + seconds), min(granted(), seconds))
 
 
-def limited(function: Callable[P, T]) -> Callable[P, T]:
+def limited[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """Run a function under the limit given by its keyword-only argument ``max_seconds``."""
 
     @wraps(function)

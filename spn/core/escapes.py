@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 import re
-from typing import TypeVar
-
-T = TypeVar("T")
 
 # Leading apostrophes are part of the pattern, so that the escape can be undone without ambiguity.
 _FORMULA = re.compile(r"'*\s*[-+=@＋－＝＠]")
@@ -14,7 +11,7 @@ _NUMBER = re.compile(r"[-+](\d+\.?\d*([eE][-+]?\d+)?|inf)")
 CONTROLS = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 
 
-def escape_cell(value: T) -> T | str:
+def escape_cell[T](value: T) -> T | str:
     """Prefix an apostrophe to a string that a spreadsheet would read as a formula."""
     if isinstance(value, str) and _FORMULA.match(value) and not _NUMBER.fullmatch(value):
         return f"'{value}"

@@ -49,7 +49,7 @@ def read_version(path: Path) -> FileVersion:
         if stat.S_ISDIR(status.st_mode):  # A trace can be a folder with a file for each rank.
             files = sorted(file for file in path.rglob("*") if file.is_file())
             return status.st_ino, hash(tuple(map(read_version, files)))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ()
     return status.st_dev, status.st_ino, status.st_mtime_ns, status.st_ctime_ns, status.st_size
 

@@ -4,14 +4,11 @@ State spaces are too large for these, and use :mod:`spn.statespace.components`.
 """
 
 from collections.abc import Callable, Collection, Iterable, KeysView, Mapping
-from typing import TypeVar
 
 from spn.core.grouping import group_pairs
 
-T = TypeVar("T")
 
-
-def find_reachable(
+def find_reachable[T](
     start: Collection[T], follow: Callable[[T], Iterable[T]], ends: Collection[T] = ()
 ) -> KeysView[T]:
     """Return the nodes that `follow` leads to, the nearest first, but none beyond those in `ends`."""
@@ -26,7 +23,7 @@ def find_reachable(
     return reached.keys()
 
 
-def is_on_cycle(node: T, follow: Callable[[T], Iterable[T]]) -> bool:
+def is_on_cycle[T](node: T, follow: Callable[[T], Iterable[T]]) -> bool:
     """Return whether `follow` leads from a node back to it. A short cycle is found in few steps."""
     reached = {node}
     pending = [node]
@@ -39,7 +36,7 @@ def is_on_cycle(node: T, follow: Callable[[T], Iterable[T]]) -> bool:
     return False
 
 
-def is_strongly_connected(successors: Mapping[T, Iterable[T]]) -> bool:
+def is_strongly_connected[T](successors: Mapping[T, Iterable[T]]) -> bool:
     """Return whether paths lead from the first node to every other, and back."""
     first = [next(iter(successors))]
     if len(find_reachable(first, successors.__getitem__)) < len(successors):
@@ -48,7 +45,7 @@ def is_strongly_connected(successors: Mapping[T, Iterable[T]]) -> bool:
     return len(find_reachable(first, predecessors.__getitem__)) == len(successors)
 
 
-def find_components(nodes: Collection[T], edges: Iterable[tuple[T, T]]) -> list[list[T]]:
+def find_components[T](nodes: Collection[T], edges: Iterable[tuple[T, T]]) -> list[list[T]]:
     """Return the connected components of an undirected graph, by union-find.
 
     The components and their members follow the order of `nodes`.

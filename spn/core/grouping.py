@@ -2,13 +2,10 @@
 
 from collections import defaultdict
 from collections.abc import Iterable
-from typing import Any, TypeVar
-
-K = TypeVar("K")
-V = TypeVar("V")
+from typing import Any
 
 
-def group_pairs(pairs: Iterable[tuple[K, V]]) -> dict[K, list[V]]:
+def group_pairs[K, V](pairs: Iterable[tuple[K, V]]) -> dict[K, list[V]]:
     """Collect the values of (key, value) pairs by key, keeping the order of keys and of values.
 
     As in a ``defaultdict(list)``, looking up any other key adds it with an empty list.
@@ -19,7 +16,7 @@ def group_pairs(pairs: Iterable[tuple[K, V]]) -> dict[K, list[V]]:
     return groups
 
 
-def sum_pairs(pairs: Iterable[tuple[K, V]]) -> dict[K, V]:
+def sum_pairs[K, V](pairs: Iterable[tuple[K, V]]) -> dict[K, V]:
     """Add up the values of (key, value) pairs by key, keeping the order of the keys."""
     totals: dict[K, Any] = {}
     for key, value in pairs:
@@ -27,6 +24,6 @@ def sum_pairs(pairs: Iterable[tuple[K, V]]) -> dict[K, V]:
     return totals
 
 
-def index_items(items: Iterable[K]) -> dict[K, int]:
+def index_items[K](items: Iterable[K]) -> dict[K, int]:
     """Map each item to its position."""
     return {item: position for position, item in enumerate(items)}

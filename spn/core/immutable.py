@@ -10,16 +10,15 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import Field, dataclass, field, fields
 from operator import attrgetter
-from typing import Any, TypeVar, cast, dataclass_transform
+from typing import Any, cast, dataclass_transform
 
-T = TypeVar("T")
 # Checkpoints recognise a model and its options by digests of their fields. A new field of such a
 # class is declared as ``field(default=..., metadata=ADDED)``. It then counts only if it is set.
 ADDED = {"added": True}
 
 
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))
-def immutable(
+def immutable[T](
     *,
     kw_only: bool = False,
     slots: bool = True,

@@ -5,12 +5,8 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import wraps
-from typing import ParamSpec, TypeVar
 
 from spn.core.errors import AnalysisError, Diagnostic, closest_match
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class UnknownOptionError(AnalysisError):
@@ -40,7 +36,7 @@ def check_keywords(keywords: Iterable[str], allowed: Collection[str], owner: str
             raise error
 
 
-def strict_keywords(function: Callable[P, T]) -> Callable[P, T]:
+def strict_keywords[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """Apply :func:`check_keywords` to a function whose signature lists all its options."""
     allowed = inspect.signature(function).parameters
 
@@ -57,7 +53,7 @@ def list_names(names: str | Iterable[str]) -> list[str]:
     return [names] if isinstance(names, str) else [str(name) for name in names]
 
 
-def convert_mapping(values: Mapping[str, T] | None) -> dict[str, T]:
+def convert_mapping[T](values: Mapping[str, T] | None) -> dict[str, T]:
     """Copy an optional mapping. A Series or a DataFrame has no truth value, but serves as one."""
     return {} if values is None else dict(values)
 

@@ -604,7 +604,7 @@ def evaluate_measure(body: Node, leaf: Callable[[Node], float]) -> float:
     """Evaluate a measure from its atoms; return NaN if it is undefined or overflows."""
     try:
         result = float(arithmetic(body, leaf))
-    except (UndefinedError, OverflowError):
+    except UndefinedError, OverflowError:
         return math.nan
     is_overflow = math.isinf(result) and not any(math.isinf(leaf(a)) for a in atoms(body))
     return math.nan if is_overflow else result

@@ -68,7 +68,7 @@ def find_kind(path: Path) -> OutputKind | None:
         if kind in (None, OutputKind.EXPORT) and _find_seal(path):
             return (kind or OutputKind.TEXT) if read_seal(path) else None
         return kind
-    except (OSError, EOFError, ImportError, ValueError, zlib.error):
+    except OSError, EOFError, ImportError, ValueError, zlib.error:
         return None
 
 

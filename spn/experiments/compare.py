@@ -319,7 +319,7 @@ def run_comparison(
                 preview(_add_caveats(table, caveats))
             if not table.interrupted:
                 table = extend_in_time(table, conclude, points, solved)
-        except (KeyboardInterrupt, RunInterruptedError):
+        except KeyboardInterrupt, RunInterruptedError:
             table = replace(table, complete=False, interrupted=True)
     return replace(
         _add_caveats(table, caveats),

@@ -167,7 +167,9 @@ def _name_trend(curve: Sequence[Estimate]) -> str:
     """Return "rises" or "falls" if no two points of a curve contradict that, and else "goes"."""
     for verb, ordered in (("rises", curve), ("falls", curve[::-1])):
         highest = accumulate(ordered, partial(max, key=lambda e: e.low))
-        if _is_below(ordered[0], ordered[-1]) and not any(map(_is_below, ordered, highest)):
+        if _is_below(ordered[0], ordered[-1]) and not any(
+            map(_is_below, ordered, highest, strict=True)
+        ):
             return verb
     return "goes"
 

@@ -138,7 +138,7 @@ def _solve_sides(
     for i, e in members.items():
         sides = _list_sides(e, i)
         if e.folded and len(folded := _list_sides(e.folded, i)) == len(sides):
-            sides = list(map(attach_folded, sides, folded))
+            sides = list(map(attach_folded, sides, folded, strict=True))
         measures += sides
     model = require_measures(replace(model, measures=tuple(measures), properties=()))
     model = replace(model, warnings=(), overrides=())

@@ -95,7 +95,7 @@ class LocalPool(ThreadPoolExecutor):
             connection = self._start_worker()
             connection.send((_import_modules, [list(sys.modules)], {}))
             connection.recv()
-        except (EOFError, OSError):  # The caller and the other workers do this one's share.
+        except EOFError, OSError:  # The caller and the other workers do this one's share.
             self._closed.wait()
             return
         self._idle.put(connection)
@@ -106,7 +106,7 @@ class LocalPool(ThreadPoolExecutor):
         try:
             connection.send_bytes(task)
             reply = connection.recv()
-        except (EOFError, OSError):
+        except EOFError, OSError:
             connection = self._start_worker()
             message = "the worker process ended abruptly, possibly for lack of memory"
             raise ConnectionError(message) from None

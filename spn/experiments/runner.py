@@ -10,7 +10,7 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Seq
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, fields, replace
 from itertools import starmap
-from typing import Any, Concatenate, ParamSpec
+from typing import Any, Concatenate
 
 from spn.core import budget
 from spn.core.errors import (
@@ -55,8 +55,6 @@ from spn.simulation.streams import fresh_seed
 from spn.solvers import Simulation, Solver, solve
 from spn.solvers.auto.methods import AUTO
 from spn.solvers.auto.selection import resolve_method
-
-P = ParamSpec("P")
 
 GRACE_SECONDS = 1.5  # for workers to return partial estimates after the deadline
 KEY_LENGTH = 64  # characters of a point's key in a checkpoint, before its variant
@@ -319,7 +317,7 @@ def mark_out_of_time(table: ResultTable) -> ResultTable:
     return replace(table, notes=notes, complete=False)
 
 
-def extend_in_time(
+def extend_in_time[**P](
     table: ResultTable,
     extend: Callable[Concatenate[ResultTable, P], ResultTable],
     *args: P.args,
@@ -346,7 +344,7 @@ def describe_unused(
         if id(point) not in loaded:
             try:
                 loaded[id(point)] = point.load().overrides
-            except (ModelError, DataError):  # The table reports an invalid point.
+            except ModelError, DataError:  # The table reports an invalid point.
                 loaded[id(point)] = ()
         return loaded[id(point)]
 

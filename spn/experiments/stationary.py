@@ -146,7 +146,7 @@ def _solve_chain(
     solver = replace(solver, **{k: v for k, v in options.items() if k in CHAIN_OPTIONS})
     try:
         states, solution, result = solver.solve_markings(model)
-    except (NotApplicableError, LimitExceededError):
+    except NotApplicableError, LimitExceededError:
         return None  # An open net may still be truncated, and a large one lumped or simulated.
     rows, probabilities = _sum_by_marking(states, solution.pi)
     estimates = {}

@@ -10,7 +10,7 @@ from dataclasses import replace
 from fractions import Fraction
 from functools import wraps
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import numpy as np
 
@@ -26,8 +26,6 @@ from spn.lang.distributions import Fitted, Resolver
 from spn.lang.include import Reader
 from spn.lang.syntax.ast import Text
 
-T = TypeVar("T")
-
 
 def _check_importable(file: str) -> None:
     """Refuse other kinds of files unread, since a syntax error would quote their contents."""
@@ -40,7 +38,7 @@ def _check_importable(file: str) -> None:
         )
 
 
-def _remembered(read: Callable[..., T]) -> Callable[..., T]:
+def _remembered[T](read: Callable[..., T]) -> Callable[..., T]:
     """Make a method of :class:`Files` read each data file only once."""
 
     @wraps(read)

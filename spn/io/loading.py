@@ -9,7 +9,6 @@ from __future__ import annotations
 import os
 from dataclasses import replace
 from pathlib import Path
-from typing import TypeVar
 
 from spn.core.distributions.base import unwrap_fit
 from spn.core.errors import Diagnostic, ModelError, Severity, make_error
@@ -36,7 +35,6 @@ from spn.lang.overrides import Params, Setting, names
 from spn.lang.syntax.ast import File, list_roles, list_traits
 from spn.lang.syntax.parse import parse as parse_text
 
-T = TypeVar("T")
 ModelSource = Model | StrPath
 
 
@@ -137,7 +135,7 @@ def load_unexpanded(path: Path, settings: Params, min_size: int) -> Model | None
     )
 
 
-def load_if_path(model: T | StrPath) -> T | Model:
+def load_if_path[T](model: T | StrPath) -> T | Model:
     """Load the model at a path, and return any other argument as it is."""
     if isinstance(model, str) and "\n" in model:
         raise TypeError("expected a Model or a path, got several lines; spn.parse reads model text")

@@ -11,7 +11,7 @@ import operator
 from collections.abc import Callable, Sequence
 from fractions import Fraction
 from functools import partial, reduce
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 
@@ -20,7 +20,6 @@ from spn.core.expr.nodes import BinaryOp, Exact, Function
 from spn.lang.replicas import collapse, map_members
 from spn.lang.syntax.ast import LONG_CHAIN
 
-T = TypeVar("T")
 Scalar = int | Fraction | float
 LARGEST = 10**300
 MAX_VECTOR_OPERAND = 2**31  # whose products fit into 64 bits
@@ -104,7 +103,7 @@ def limit_precision(value: Scalar) -> Scalar:
     return value
 
 
-def chain(combine: Callable[[T, T], T], operands: Sequence[T], longest: int = LONG_CHAIN) -> T:
+def chain[T](combine: Callable[[T, T], T], operands: Sequence[T], longest: int = LONG_CHAIN) -> T:
     """Combine operands as the parser does: from the left, or balanced if there are many."""
     if len(operands) <= longest:
         return reduce(combine, operands)

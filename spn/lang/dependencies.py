@@ -245,6 +245,6 @@ def _evaluate(node: ast.Expr, frame: Frame) -> Scalar | None:
         return None
     try:
         value: Scalar = Evaluator(Report()).evaluate(node, frame)
-    except (EvaluationError, InvalidValueError, ModelTooLargeError):
+    except EvaluationError, InvalidValueError, ModelTooLargeError:
         return None
     return value

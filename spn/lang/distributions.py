@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from spn.core.arrays import Floats
 from spn.core.distributions import arithmetic
@@ -44,8 +44,6 @@ from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import COMBINATORS, quoted
 from spn.lang.syntax.units import suggest_unit
 from spn.structural.lint.questions import ask_about_truncation
-
-T = TypeVar("T")
 
 DISTRIBUTIONS = (*FAMILIES, *COMBINATORS)
 MAX_PARTS = 10_000  # components of a flattened mixture
@@ -737,7 +735,7 @@ class Distributions:
     def _number(self, node: ast.Expr, what: str) -> Exact:
         return self.evaluator.number(node, self.frame, what)
 
-    def _try_build(self, node: ast.Expr, build: Callable[[], T]) -> T:
+    def _try_build[T](self, node: ast.Expr, build: Callable[[], T]) -> T:
         try:
             return build()
         except (ValueError, ArithmeticError) as e:
@@ -764,7 +762,7 @@ class Distributions:
             node, lambda: build_distribution(FAMILIES["empirical"], {"values": numbers})
         )
 
-    def _read(self, node: ast.Call, read: Callable[[], T]) -> T:
+    def _read[T](self, node: ast.Call, read: Callable[[], T]) -> T:
         try:
             if id(node) not in self.data:
                 self.data[id(node)] = read(), list(self.resolver.warnings)

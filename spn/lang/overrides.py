@@ -103,7 +103,7 @@ def _convert(s: ast.Param | ast.Dist, value: Any) -> object:
         return f"{float(to_floats(value))!r} s" if is_time else value
     try:
         numbers = to_floats(value)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         message = f"{name} must be a list of numbers, got {value!r}"
         raise ModelError(_error(message, 'for units use one string: "[1 ms, 2 ms]"')) from None
     if (kind_of(s.type) or Type()).condition and not np.isin(numbers, (0, 1)).all():

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import TypeVar
 
 from spn.core.distributions.families import FAMILIES
 from spn.core.errors import Diagnostic, closest_match
@@ -39,7 +38,6 @@ class Kind(StrEnum):
     INDEX = "index"
 
 
-T = TypeVar("T")
 INHERITED = (Kind.PARAM, Kind.FORMULA, Kind.DIST)  # what a component sees of its file
 VALUES = (*INHERITED, Kind.MEASURE)
 
@@ -143,7 +141,7 @@ class Component:
         """The declared name."""
         return self.statement.name.text
 
-    def inherit(self, values: Mapping[str, T]) -> dict[str, T]:
+    def inherit[T](self, values: Mapping[str, T]) -> dict[str, T]:
         """Copy values of the file by name, except those that the component's own names hide."""
         own = {name for name in self.scope.values if self.scope.home_of(name)}
         return {name: value for name, value in values.items() if name not in own}

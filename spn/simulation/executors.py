@@ -258,7 +258,7 @@ def _handle_result(
     assert job.future is not None
     try:
         outcome = job.future.result()
-    except (SpnError, ControlFlowError):
+    except SpnError, ControlFlowError:
         raise
     except BrokenExecutor as error:
         _mark_broken(backend, error)

@@ -62,7 +62,7 @@ def read_path(model: Model, file: StrPath, *, most: int | None = None) -> Histor
             times.append(float(time))
             fired.append(index[name] if k else -1)
             markings.append([int(n) for n in marking])
-        except (KeyError, ValueError, TypeError):
+        except KeyError, ValueError, TypeError:
             raise _mismatch_error(
                 model, path, f"row {k + LINE:,} is not a firing of the model"
             ) from None
@@ -117,7 +117,7 @@ def _read_csv(path: Path) -> Iterator[Sequence[Any]]:
             for row in csv.reader(stream):
                 if "".join(row).strip():
                     yield list(map(unescape_cell, row))
-    except (UnicodeDecodeError, csv.Error):
+    except UnicodeDecodeError, csv.Error:
         return  # the caller validates the rows read so far
 
 
@@ -125,7 +125,7 @@ def _read_parquet(path: Path) -> Iterator[Sequence[Any]]:
     arrow, parquet = import_pyarrow()
     try:
         file = parquet.ParquetFile(str(path))
-    except (arrow.ArrowException, OSError):
+    except arrow.ArrowException, OSError:
         return
     yield file.schema_arrow.names
     for batch in file.iter_batches():

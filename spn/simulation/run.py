@@ -396,7 +396,7 @@ def _estimate(
         try:
             rerun = type(estimation)(variant, replace(options, replications=2), own, None, engine)
             return rerun.result()
-        except (SimulationStoppedError, SpnError):
+        except SimulationStoppedError, SpnError:
             if own.exhausted():
                 return None
             raise

@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import FIRST_EXCEPTION, Future, ThreadPoolExecutor, wait
 from dataclasses import replace
-from typing import Any, ClassVar, Literal, TypeVar
+from typing import Any, ClassVar, Literal
 
 import numpy as np
 
@@ -29,7 +29,6 @@ from spn.simulation.estimators.activity import ActivityLog
 from spn.simulation.progress import TICK
 from spn.simulation.record import BatchBoundary, Handover, RunLog, observe
 
-T = TypeVar("T")
 EngineChoice = Literal["auto", "python", "compiled"]
 MAX_ITEMS_PER_TASK = 64  # most items that a thread takes at a time
 CHUNK = 500_000  # firings between checks of the limits
@@ -150,7 +149,7 @@ class Simulator:
             firings -= chunk
         return StopReason.FIRINGS
 
-    def each(self, work: Callable[[int], T], items: Sequence[int]) -> list[T]:
+    def each[T](self, work: Callable[[int], T], items: Sequence[int]) -> list[T]:
         """Map ``work`` over the items, in threads, since the kernel releases the GIL."""
         if self.engine == "python" or self.control.n_jobs == 1 or len(items) < 2:
             return [work(i) for i in items]

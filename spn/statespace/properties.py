@@ -774,10 +774,9 @@ class GraphChecker:
             # The extra entry, at index -1, stands for non-terminal components.
             failing = np.append(missing.any(axis=1), False)
             state = int(np.flatnonzero(failing[row[label]])[0])
-            names = [
-                self.net.transitions[int(t)].name
-                for t in np.flatnonzero(missing[row[label[state]]])
-            ]
+            component = int(label[state])
+            is_lost = missing[int(row[component])]
+            names = [self.net.transitions[t].name for t in np.flatnonzero(is_lost).tolist()]
         detail = list_first(names, 3)
         return self._counterexample(state, f"from some marking on {detail} can never fire again")
 

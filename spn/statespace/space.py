@@ -216,9 +216,9 @@ def _machine_memory() -> float:
             return next(
                 float(line.split()[1]) * 1024 for line in lines if line.startswith("MemAvailable")
             )
-    except (OSError, StopIteration, ValueError):
+    except OSError, StopIteration, ValueError:
         pass
     try:
         return 0.5 * os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
-    except (AttributeError, OSError, ValueError):
+    except AttributeError, OSError, ValueError:
         return UNKNOWN_MEMORY

@@ -285,7 +285,8 @@ def _classes(
         else:
             kind = "recurrent"
         path = path_to(s, graph.parent)[1:]
-        lost = np.flatnonzero(~fired[number[label[s]]]).tolist()
+        row = int(number[label[s]])
+        lost = np.flatnonzero(~fired[row]).tolist()
         yield Recurrent(
             kind=kind,
             size=int(sizes[label[s]]),

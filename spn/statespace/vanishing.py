@@ -97,11 +97,13 @@ def _leaves_first(graph: Graph) -> Iterator[tuple[list[Ints], Ints]]:
     order = compressed(count, label[target], label[source], np.ones(len(inner)))
     waiting = np.bincount(order.columns, minlength=count)
     by_label = np.argsort(label, kind="stable")
+    ordered = states[by_label]
     ends = np.searchsorted(label[by_label], np.arange(count + 1))
     wave = np.flatnonzero(waiting == 0)
     while len(wave):
-        loops = [states[by_label[ends[c] : ends[c + 1]]] for c in wave[looping[wave]].tolist()]
-        yield loops, states[by_label[ends[wave[~looping[wave]]]]]
+        is_loop = looping[wave]
+        loops, firsts = wave[is_loop].tolist(), ends[wave[~is_loop]]
+        yield [ordered[ends[c] : ends[c + 1]] for c in loops], ordered[firsts]
         _, at = ranges(order.indptr[wave], order.indptr[wave + 1] - order.indptr[wave])
         before, times = np.unique(order.columns[at], return_counts=True)
         waiting[before] -= times

@@ -109,7 +109,7 @@ def _sample_maxima(net: Net) -> Marking:
     maxima = initial_marking(net)
     with suppress(SpnError):  # The markings before an invalid one are still reachable.
         for marking, _, _ in visit_markings(net):
-            maxima = tuple(map(max, maxima, marking))
+            maxima = tuple(map(max, maxima, marking, strict=True))
     return maxima
 
 

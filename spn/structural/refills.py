@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Set
 from dataclasses import replace
-from typing import TypeVar
 
 from spn.core.graphs import find_reachable
 from spn.core.grouping import group_pairs
@@ -27,8 +26,6 @@ from spn.core.net.model import (
 )
 from spn.core.net.queues import Change, list_changes, list_disabling_changes
 from spn.structural.proof import prove
-
-T = TypeVar("T", bound=Transition)
 
 # Limits on the proofs about one instant. Beyond them, the arcs alone decide.
 MAX_HELPERS = 20  # immediate transitions that can restore one condition
@@ -53,7 +50,7 @@ def find_restarted_clocks(net: Net) -> list[Timed]:
     return [t for t in candidates if any(map(may_restart, interruptible[t.name]))]
 
 
-def _select_examples(parts: Iterable[T]) -> list[T]:
+def _select_examples[T: Transition](parts: Iterable[T]) -> list[T]:
     """Return the first of the transitions that one text creates, which can be thousands."""
     return [copies[0] for copies in group_pairs((x.span or id(x), x) for x in parts).values()]
 

@@ -65,7 +65,7 @@ def _character_set(name: str) -> frozenset[str]:
     log.setLevel(logging.ERROR)
     try:
         return frozenset(map(chr, FT2Font(findfont(FontProperties(family=[name]))).get_charmap()))
-    except (OSError, RuntimeError, ValueError):
+    except OSError, RuntimeError, ValueError:
         return frozenset()  # stale entry in the font cache
     finally:
         log.setLevel(level)

@@ -40,7 +40,7 @@ def add_legends(figure: Figure, charts: Sequence[Chart], n_columns: int) -> None
     if _have_one_legend(charts):
         added = _add_common_legend(figure, charts)
     else:
-        heights = list(map(add_legend, figure.axes, charts))
+        heights = list(map(add_legend, figure.axes, charts, strict=False))
         added = sum(max(heights[k : k + n_columns]) for k in range(0, len(charts), n_columns))
     figure.set_figheight(figure.get_figheight() + added / figure.dpi)
 
@@ -107,7 +107,7 @@ def _create_legend(
 
 def _add_common_legend(figure: Figure, charts: Sequence[Chart]) -> float:
     """Put one legend below all panels, and return its height in pixels."""
-    listed = list(map(_list_entries, figure.axes, charts))
+    listed = list(map(_list_entries, figure.axes, charts, strict=False))
     entries = listed[0]
     for handle, label in chain(*listed[1:]):
         if all(label != known for _, known in entries):

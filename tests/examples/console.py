@@ -65,7 +65,9 @@ def is_excerpt(shown: list[str], printed: list[str]) -> bool:
 def _lines_agree(shown: str, printed: str) -> bool:
     shown_words, shown_numbers = _split_line(shown.replace(os.sep, "/"))
     printed_words, printed_numbers = _split_line(printed.replace(os.sep, "/"))
-    return shown_words == printed_words and all(map(_numbers_agree, shown_numbers, printed_numbers))
+    return shown_words == printed_words and all(
+        map(_numbers_agree, shown_numbers, printed_numbers, strict=True)
+    )
 
 
 def _split_line(line: str) -> tuple[list[str], list[Decimal]]:

@@ -128,7 +128,7 @@ def nets(draw: Any) -> Net:
         b.timed(f"t{k}", **draw(st.fixed_dictionaries(common)), **more)
     try:
         return b.build()
-    except (ModelError, ArithmeticError):
+    except ModelError, ArithmeticError:
         assume(False)
         raise
 

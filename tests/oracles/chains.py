@@ -9,13 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable
 from fractions import Fraction
-from typing import TypeVar
 
-S = TypeVar("S", bound=Hashable)
-Moves = Callable[[S], Iterable[tuple[Fraction | int, S]]]
+type Moves[S] = Callable[[S], Iterable[tuple[Fraction | int, S]]]
 
 
-def reachable(start: S, moves: Moves[S]) -> list[S]:
+def reachable[S: Hashable](start: S, moves: Moves[S]) -> list[S]:
     collected = [start]
     seen = {start}
     for s in collected:
@@ -26,7 +24,7 @@ def reachable(start: S, moves: Moves[S]) -> list[S]:
     return collected
 
 
-def stationary(start: S, moves: Moves[S]) -> dict[S, Fraction]:
+def stationary[S: Hashable](start: S, moves: Moves[S]) -> dict[S, Fraction]:
     """Stationary probabilities of a chain that is irreducible from ``start``, by Gaussian
     elimination over the rationals.
     """

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from typing import TypeVar
 
 import numpy as np
 import pytest
@@ -21,10 +20,8 @@ from spn.solvers.markov.sor import solve_gauss_seidel
 from spn.statespace import explore
 from spn.statespace.space import compressed
 
-T = TypeVar("T")
 
-
-def count_work(run: Callable[[], T]) -> tuple[T, float]:
+def count_work[T](run: Callable[[], T]) -> tuple[T, float]:
     """Return the result of a call, and its counted work in nominal seconds."""
     with budget.allow(1e9):
         return run(), (1e9 - budget.remaining_work()) / budget.WORK_PER_SECOND

@@ -113,7 +113,7 @@ def test_random_nets_agree_with_the_oracle(net: Net, eliminate: bool) -> None:
     rewards = [FiringRate(t.name) for t in net.transitions]
     try:
         expected = gspn.chain(net)
-    except (gspn.Trap, SemanticsError):
+    except gspn.Trap, SemanticsError:
         with pytest.raises(SemanticsError):
             explore(net, eliminate=eliminate)
         return

@@ -80,7 +80,7 @@ def test_the_sequence_shown_can_be_repeated(net: Net, eliminate: bool) -> None:
             explore(net, limits=Limits(states=400), eliminate=eliminate)
     except WitnessError as shown:
         actual, firings, start = shown.args
-    except (AnalysisError, SemanticsError):
+    except AnalysisError, SemanticsError:
         return
     else:
         return

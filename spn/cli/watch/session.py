@@ -318,7 +318,7 @@ class Session:
                     self._examine_files()
                     if self._list_folders() - folders:
                         break
-            except (OSError, RuntimeError):  # A folder is gone, or the system has no watches left.
+            except OSError, RuntimeError:  # A folder is gone, or the system has no watches left.
                 self._closed.wait(POLL_MILLISECONDS / 1000)
                 self._examine_files()
 

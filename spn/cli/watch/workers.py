@@ -92,7 +92,7 @@ class Worker:
                 yield panel
                 if not panel.progress:
                     return
-        except (EOFError, OSError):
+        except EOFError, OSError:
             yield Panel(error=CRASH)
         if self._processes:
             self._processes.pop(0).kill()

@@ -85,7 +85,7 @@ def _constant_count(arc: Arc) -> int | None:
         return None
     try:
         count, denominator = arc.multiplicity.value.as_integer_ratio()
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         return None
     return count if denominator == 1 and 0 <= count < MAX_TOKENS else None
 

@@ -12,7 +12,7 @@ from collections.abc import Hashable, Sequence
 from dataclasses import field
 from datetime import timedelta
 from fractions import Fraction
-from typing import TYPE_CHECKING, Any, ClassVar, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, ClassVar, Protocol
 
 import numpy as np
 
@@ -24,9 +24,9 @@ if TYPE_CHECKING:
     from spn.core.expr.nodes import Exact
 
 # See the methods of `Distribution` that return these.
-Atoms: TypeAlias = "tuple[tuple[Exact, float], ...]"
-Components: TypeAlias = "tuple[tuple[float, Exact, Exact, Distribution], ...]"
-Encoding: TypeAlias = tuple[int, tuple[float, ...]]
+type Atoms = tuple[tuple[Exact, float], ...]
+type Components = tuple[tuple[float, Exact, Exact, Distribution], ...]
+type Encoding = tuple[int, tuple[float, ...]]
 
 
 @immutable(kw_only=True, enforced=True)

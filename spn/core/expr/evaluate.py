@@ -11,7 +11,6 @@ import operator
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from fractions import Fraction
-from typing import ParamSpec
 
 from spn.core.expr.nodes import (
     Atom,
@@ -135,10 +134,7 @@ def function(f: Function, args: Sequence[Exact]) -> Exact:
             return _overflow_is_infinite(math.exp, float(args[0]))
 
 
-P = ParamSpec("P")
-
-
-def _within_range(operation: Callable[P, Exact], *args: P.args, **kwargs: P.kwargs) -> Exact:
+def _within_range[**P](operation: Callable[P, Exact], *args: P.args, **kwargs: P.kwargs) -> Exact:
     """Apply an operation and convert OverflowError to UndefinedError."""
     try:
         return _defined(operation(*args, **kwargs))
@@ -218,7 +214,11 @@ def _fold_tree(node: Node) -> Node:
             folded = replace(node, test=test, then=_fold_tree(a), otherwise=_fold_tree(b))
         case Call(arguments=args):
             own = tuple(map(_fold_tree, args))
-            folded = node if all(map(operator.is_, own, args)) else replace(node, arguments=own)
+            folded = (
+                node
+                if all(map(operator.is_, own, args, strict=True))
+                else replace(node, arguments=own)
+            )
         case _:
             return node
     return _fold_node(folded)

@@ -14,13 +14,11 @@ from enum import StrEnum
 from fractions import Fraction
 from functools import wraps
 from numbers import Real
-from typing import TypeVar
 
 from spn.core.immutable import immutable
 from spn.core.source import Span
 
 Exact = Fraction | float
-T = TypeVar("T")
 MAX_CACHED_NODES = 2048  # for each function with :func:`cached_by_node`
 _USE_EQUAL = "== and != do not build a condition: use spn.equal(a, b), or ~ of it"
 
@@ -139,7 +137,7 @@ class Operators:
         )
 
 
-def reject_numbers(cls: type[T]) -> type[T]:
+def reject_numbers[T](cls: type[T]) -> type[T]:
     """Make ``node == 3`` an error; it would be False, and a model would take that for 0."""
     compare = cls.__eq__
 
@@ -370,7 +368,7 @@ def walk(node: Node) -> Iterator[Node]:
         stack.extend(reversed(children(top)))
 
 
-def cached_by_node(function: Callable[[Node], T]) -> Callable[[Node], T]:
+def cached_by_node[T](function: Callable[[Node], T]) -> Callable[[Node], T]:
     """Cache a function of an expression by identity, because hashing an expression is slow.
 
     The thousands of transfers of a parameter server share a few expressions for their speeds.

@@ -23,7 +23,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field, fields, replace
-from typing import TYPE_CHECKING, Any, ClassVar, Self, SupportsIndex, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Self, SupportsIndex
 
 from spn.core.expr.nodes import Atom, BinaryOp, Function, Node, rebuild_expression
 from spn.core.immutable import immutable
@@ -183,10 +183,7 @@ class Unfoldable:
             return getattr(self, name)
 
 
-T = TypeVar("T", bound=Unfoldable)
-
-
-def attach_folded(unfolded: T, folded: T) -> T:
+def attach_folded[T: Unfoldable](unfolded: T, folded: T) -> T:
     """Give a new object its folded form, and return it.
 
     A sensitivity analysis makes the same change to both forms of a net, and then joins them again.

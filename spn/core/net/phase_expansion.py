@@ -34,7 +34,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import field, replace
 from fractions import Fraction
 from functools import partial
-from typing import TypeVar
 
 from spn.core.distributions.base import PhaseType
 from spn.core.distributions.exponential import Exponential
@@ -73,9 +72,6 @@ from spn.core.net.model import (
     is_reset,
     reserve_name,
 )
-
-T = TypeVar("T")
-AnyTransition = TypeVar("AnyTransition", Timed, Immediate)
 
 DirectStarts = Mapping[str, tuple[str, float]]
 
@@ -371,7 +367,7 @@ class _Expander(ABC):
             resets=(),
         )
 
-    def record_step(self, added_transition: AnyTransition, step: tuple[int, int]) -> AnyTransition:
+    def record_step[T: (Timed, Immediate)](self, added_transition: T, step: tuple[int, int]) -> T:
         """Record a transition's phase change (the first, for a run) and return it."""
         self.steps[added_transition.name] = step
         return added_transition
@@ -446,7 +442,7 @@ class _SingleServer(_Expander):
             transitions.append(self.record_step(added_transition, (first, first + by)))
         return transitions
 
-    def _runs(self, items: Iterable[tuple[int, T]]) -> list[tuple[int, int, T]]:
+    def _runs[T](self, items: Iterable[tuple[int, T]]) -> list[tuple[int, int, T]]:
         """Group consecutive phases with identical steps as (first, last, step)."""
         runs_by_step: dict[T, list[tuple[int, int]]] = {}
         for i, step in items:

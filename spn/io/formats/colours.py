@@ -144,7 +144,9 @@ class ColouredExpression(Expression):
         if classes and len(components) != len(classes):
             raise self.error(f"is not in the domain {' * '.join(classes)}")
         n = (self.convert(factor) if factor else ONE) * (self.convert(guard) if guard else ONE)
-        keys = product(*map(self._colours, components, classes or [""] * len(components)))
+        keys = product(
+            *map(self._colours, components, classes or [""] * len(components), strict=True)
+        )
         return {
             key: n * replace(self, filtered=key).convert(selector) if selector else n
             for key in keys

@@ -327,7 +327,7 @@ class _Reader(Importer):
         """The entries of the ``.def`` file, each of which follows a ``|``, or None without it."""
         try:
             text = decode_text(read_input(self.def_path), "backslashreplace")
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         return [" ".join(entry.split()) for entry in re.split(r"(?m)^\|(?!\|)", text)]
 

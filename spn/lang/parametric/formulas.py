@@ -125,7 +125,7 @@ class Formulas(Lowering):
         self._steps = 0
         try:
             return as_node(self.compute(node, frame, "a formula"))
-        except (EvaluationError, ModelTooLargeError, NotSymmetricError):
+        except EvaluationError, ModelTooLargeError, NotSymmetricError:
             raise UnsupportedError(f"{node.span.text} has no formula") from None
 
     def measure(self, name: str) -> Node:

@@ -68,7 +68,7 @@ class Reference(NamedTuple):
         """Return the condition that two references name the same node."""
         if self.array != other.array:
             return ZERO
-        return conjoin(map(equal, self.indices, other.indices))
+        return conjoin(map(equal, self.indices, other.indices, strict=True))
 
     def list_branches(self) -> list[Reference]:
         """Return the usual forms, such as ``p[i + 1]`` and ``p[i + 1 - n]`` for ``p[i mod n + 1]``."""

@@ -95,7 +95,7 @@ class Block:
             return None
         try:
             values = set(self.evaluate(node, Report()))
-        except (EvaluationError, InvalidValueError, ModelTooLargeError):
+        except EvaluationError, InvalidValueError, ModelTooLargeError:
             return None
         return values.pop() if len(values) == 1 else None
 
@@ -209,7 +209,7 @@ class Outline:
         self._report = Report()
         try:
             self._walk(source.template.home.valid, self.top)
-        except (EvaluationError, ModelTooLargeError):
+        except EvaluationError, ModelTooLargeError:
             raise ModelError(*self._report.errors) from None
         written = [
             Connection(wiring, arc, wiring.block.resolve(Kind.PLACE, arc.place))

@@ -70,7 +70,7 @@ def read_iperf(text: str) -> Results | None:
             results = _read_text(text) if _HEADER.search(text) else None
     except UnusableTestError:
         raise
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         results = Results([])
     if results and not (results.rates and 0 < results.rates[-1] < float("inf")):
         raise UnusableTestError("has no completed TCP test", "run iperf3 -c HOST to the end")

@@ -97,7 +97,7 @@ def _read_json(text: str) -> Report:
             has_root=int(results[0]["root"]) >= 0,
             is_sendrecv="sendrecv_perf" in text,
         )
-    except (ValueError, LookupError, TypeError, AttributeError):
+    except ValueError, LookupError, TypeError, AttributeError:
         return Report([], np.zeros((0, 4)))
 
 

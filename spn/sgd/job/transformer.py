@@ -153,7 +153,7 @@ def read_transformer(path: Path) -> Transformer | None:
             return None
         message = f"{path} is not valid JSON at line {error.lineno}: {error.msg}"
         raise make_job_error(message, help="correct it, or save the configuration again") from None
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None  # The reader of traces reports this.
     if not isinstance(config, dict) or config.keys().isdisjoint({"model_type", "hidden_size"}):
         return None

@@ -150,7 +150,7 @@ def parse_numbers(value: object, name: str) -> tuple[float, ...]:
         return ()
     try:
         numbers = tuple(map(float, value))
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return ()  # Only the model can evaluate an expression.
     require(min(numbers) > 0, name, "positive", list(numbers))
     return numbers

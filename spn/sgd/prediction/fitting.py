@@ -298,7 +298,10 @@ class _Fit:
             return next(iter(explanations.values()), mode), explanations
         fit = next(iter(explanations.values()))
         fit._descend()
-        if len(explanations) == 1 and max(map(measure_excess, self.priors, fit.scores)) <= 0:
+        if (
+            len(explanations) == 1
+            and max(map(measure_excess, self.priors, fit.scores, strict=False)) <= 0
+        ):
             return fit, {}
         return fit, explanations
 
@@ -532,7 +535,7 @@ class _Fit:
         Each comes with its fit, and the one for the estimate comes first. To save simulations, a
         substitute is fitted while the other inputs keep their values.
         """
-        excess = np.array(list(map(measure_excess, self.priors, self.scores)))
+        excess = np.array(list(map(measure_excess, self.priors, self.scores, strict=False)))
         is_implausible = (excess > 0).any()
         has_tail = any(prior.has_tail for prior in self.priors)
         if not is_implausible:

@@ -18,7 +18,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
@@ -57,8 +57,8 @@ from spn.sgd.reading.sources import Sources, read_run
 if TYPE_CHECKING:
     from pandas import DataFrame
 
-    RunSource: TypeAlias = StrPath | Mapping[int, str | float] | DataFrame | Profile
-    Measured: TypeAlias = RunSource | Sequence[RunSource]
+type RunSource = StrPath | Mapping[int, str | float] | DataFrame | Profile
+type Measured = RunSource | Sequence[RunSource]
 
 # These limits are judgements.
 MAX_DISAGREEMENT = 1.05  # between the columns of one run, which may be rounded
@@ -369,7 +369,7 @@ def _check_terms(where: str, row: Row, inputs: Inputs) -> None:
 def _read_number(where: str, row: Row, column: str) -> float:
     try:
         value = float(row[column])
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         value = math.nan
     if not 0 < value < math.inf:
         raise make_run_error(where, f"must have a positive number for {column.rpartition(':')[2]}")

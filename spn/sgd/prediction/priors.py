@@ -281,7 +281,9 @@ def _describe_rate(inputs: Inputs, p: Parameter, mechanisms: Collection[Mechanis
         is_nominal = any(p.name in mechanism.own_names for mechanism in mechanisms)
     if is_nominal:
         share = empirical.LINK_SHARE if p.name == "bandwidth" else empirical.LOCAL_SHARE
-        centre, deviation = map(partial(interpolate_links, rate), empirical.SLOW_LINK_SHARE, share)
+        centre, deviation = map(
+            partial(interpolate_links, rate), empirical.SLOW_LINK_SHARE, share, strict=True
+        )
         return Prior(p.name, rate, "share", rate, centre, deviation, p, is_nominal=True)
     if level is None or level.origin == "assumed":
         return Prior(p.name, rate, "guessed", rate, 0.0, empirical.GUESS_ERROR, p)

@@ -102,7 +102,7 @@ def _convert_rate(name: str, value: Any) -> Row:
         return {name: value}
     try:
         return {STEP_TIME: 1 / float(value)}
-    except (ValueError, ZeroDivisionError):
+    except ValueError, ZeroDivisionError:
         return {STEP_TIME: 0}  # which is reported as not positive
 
 

@@ -108,7 +108,7 @@ def list_windows(
     # program saves them. That would add 20 ms to a step of tf1_branches/wide.
     is_adjacent &= timeline.trace.origin.format not in GRAPH_RUN_FORMATS
     ends[:-1] = np.where(is_adjacent, begins[1:], ends[:-1])
-    windows = list(map(Window, numbers.tolist(), begins.tolist(), ends.tolist()))
+    windows = list(map(Window, numbers.tolist(), begins.tolist(), ends.tolist(), strict=True))
     if gaps[is_adjacent].sum() > MAX_LENGTH_ERROR * (ends - begins).sum():
         del windows[-1]  # The gaps matter, and the one after the last mark is unknown.
     if is_adjacent.all():

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 from spn.core.net.model import Order, Timed
 from spn.simulation.engines.instants import ZERO, Instant
-
-Item = TypeVar("Item")
 
 
 @dataclass(slots=True)
@@ -143,13 +141,13 @@ def load_instant(pair: Sequence[float]) -> Instant:
     return high, low
 
 
-def load_clock(make: Callable[..., Item], fields: Sequence[Any]) -> Item:
+def load_clock[Item](make: Callable[..., Item], fields: Sequence[Any]) -> Item:
     """Rebuild a running or suspended clock from a snapshot."""
     time, total, started, *rest = fields
     return make(load_instant(time), total, load_instant(started), *rest)
 
 
-def take(items: list[Item], which: int) -> Item:
+def take[Item](items: list[Item], which: int) -> Item:
     """Remove and return an item, moving the last one into its position."""
     item = items[which]
     last = items.pop()

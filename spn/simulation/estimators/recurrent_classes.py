@@ -106,7 +106,7 @@ def marking_graph(net: Net) -> MarkingGraph | None:
             c for c in components if c not in closed and any(s in c for m in c for s in graph[m])
         ]
         evadable = any(_has_bounded_race(rules, m) for c in transient for m in c)
-    except (SpnError, FloatingPointError):  # An underflow would create a class of its own.
+    except SpnError, FloatingPointError:  # An underflow would create a class of its own.
         return None
     return MarkingGraph(
         net=net,

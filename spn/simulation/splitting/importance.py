@@ -92,7 +92,7 @@ def derive_importance(measure: Measure, net: Net) -> Importance:
 def _initial_value(distance: Node, net: Net) -> float:
     try:
         return float(semantics.value(semantics.rules(net), distance, initial_marking(net)))
-    except (SpnError, ArithmeticError):
+    except SpnError, ArithmeticError:
         return 0.0
 
 

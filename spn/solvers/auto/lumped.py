@@ -45,7 +45,7 @@ def solve(
         return truncation.solve(solver, model, precision)
     try:
         return truncation.solve(solver, lumped, precision)
-    except (NotApplicableError, SemanticsError):
+    except NotApplicableError, SemanticsError:
         # Try to reproduce the error in the written-out net, whose names the user knows.
         with suppress(LimitExceededError):
             brief = replace(solver, max_states=min(solver.max_states, MAX_RETRY_STATES))

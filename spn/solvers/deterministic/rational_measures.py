@@ -48,7 +48,7 @@ def exact_value(
 
     try:
         value = arithmetic(body, leaf)
-    except (UndefinedError, OverflowError):
+    except UndefinedError, OverflowError:
         return None
     return value if isinstance(value, Fraction) else None
 

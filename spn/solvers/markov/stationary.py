@@ -514,5 +514,5 @@ def _attempt(step: SolverAttempt) -> Solution | None:
     try:
         with np.errstate(all="ignore"), budget.allow(step.allowance):
             return step.run()
-    except (MemoryError, RuntimeError, ZeroDivisionError):
+    except MemoryError, RuntimeError, ZeroDivisionError:
         return None

@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from fractions import Fraction
-from typing import TypeVar
 
 import numpy as np
 
@@ -71,8 +70,6 @@ NAME = "mrp"
 ACCURACY = 1e-6  # of probabilities at a time, beyond which they are not converged
 CONCURRENT_CLOCKS = "E0660"
 
-T = TypeVar("T")
-
 
 @dataclass(frozen=True, kw_only=True)
 class MRPSolver(ctmc.ChainSolver):
@@ -120,7 +117,7 @@ class MRPSolver(ctmc.ChainSolver):
             model, lambda: self._solve_one_clock(model), lambda: semi_markov.compute(model, self)
         )
 
-    def _run_algorithm(
+    def _run_algorithm[T](
         self, model: Model, with_one_clock: Callable[[], T], as_semi_markov: Callable[[], T]
     ) -> T:
         """Run the selected algorithm. If neither applies, raise the error of the first."""

@@ -253,7 +253,7 @@ class _ProcessBuilder:
         selected = np.zeros(len(self.rows), dtype=bool)
         selected[self.first] = True
         timed = np.flatnonzero(~graph.vanishing[graph.source])
-        timed = timed[selected[self.position[graph.source[timed]]]]
+        timed = timed[selected[self._source_rows(timed)]]
         general = self._is_general()[graph.transition[timed]]
         flows = self._impulse_rewards(
             timed[~general], values, passing, graph.weight[timed[~general]]
@@ -290,13 +290,14 @@ class _ProcessBuilder:
     ) -> Floats:
         """Sum the rewards of `arcs` and subsequent immediate firings, as (states, rewards)."""
         per_firing = values[arcs] + passing.rewards[self.graph.target[arcs]]
-        source = self.state[self.position[self.graph.source[arcs]]]
+        source = self.state[self._source_rows(arcs)]
         return sum_rows(per_firing, weight, source, len(self.first))
 
+    def _source_rows(self, arcs: Ints) -> Ints:
+        return self.position[self.graph.source[arcs]]
+
     def _absorbing(self, timed: Ints) -> tuple[Ints, Ints]:
-        fired = np.bincount(
-            self.state[self.position[self.graph.source[timed]]], minlength=len(self.first)
-        )
+        fired = np.bincount(self.state[self._source_rows(timed)], minlength=len(self.first))
         return absorbing(self.rules, self.graph.markings.rows(self.tangible[self.first]), fired)
 
     def _steps(self, timed: Ints, general: Flags, passing: Passages) -> _Steps:
@@ -306,9 +307,8 @@ class _ProcessBuilder:
         source, target, arc, probability = self._spread(timed, passing)
         owner = self.owner[self.first]
         speed = np.zeros(n)
-        speed[self.state[self.position[graph.source[timed[general]]]]] = graph.weight[
-            timed[general]
-        ]
+        clocked = timed[general]
+        speed[self.state[self._source_rows(clocked)]] = graph.weight[clocked]
         expires = general[arc]
         same = (
             (self.owner[source] != NO_CLOCK)

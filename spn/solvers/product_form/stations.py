@@ -448,7 +448,7 @@ def _speed_at(speed: Node, place: str, n: int) -> float:
         return float(speed.value)
     try:
         return float(evaluate(speed, {place: n}))
-    except (UndefinedError, OverflowError):
+    except UndefinedError, OverflowError:
         return math.nan
 
 

@@ -69,6 +69,6 @@ def _list_blocks(model: Model, names: Sequence[str], p: Property) -> list[str]:
             with budget.limit(None), budget.allow(scale_work(WORK)):
                 for prover in record.provers:
                     recheck_invariants(prover)
-        except (UnsupportedError, budget.WorkLimitError, budget.TimeLimitError):
+        except UnsupportedError, budget.WorkLimitError, budget.TimeLimitError:
             return []
         return list(format_blocks(record.obligations))

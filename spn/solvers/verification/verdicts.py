@@ -810,7 +810,7 @@ class ProofSearch(Exploration):
                 return search.decide([p], techniques=techniques)[0]
         except budget.WorkLimitError:
             return Verdict(holds=None, limit="work")
-        except (ModelError, SemanticsError):
+        except ModelError, SemanticsError:
             return Verdict(holds=None)
 
 

@@ -6,7 +6,6 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from fractions import Fraction
-from typing import TypeVar
 
 from spn.core.errors import Diagnostic
 from spn.core.grouping import group_pairs
@@ -35,7 +34,6 @@ from spn.structural.lint.witnesses import MAX_STEPS, run_trials, visit_nearest
 MAX_VANISHING = 200  # markings of one instant whose outcome is computed
 MAX_EXAMPLES = 20  # markings in which one confusion is tested
 
-T = TypeVar("T", bound=Transition)
 Confusion = tuple[str, str, str]  # see `confusions`
 Outcome = dict[Marking | int, Fraction]
 
@@ -249,7 +247,9 @@ def _can_enable(u: Transition, w: Transition, *, beside: Transition) -> bool:
     )
 
 
-def _by_place(transitions: Iterable[T], kinds: tuple[ArcKind, ...]) -> dict[str, list[T]]:
+def _by_place[T: Transition](
+    transitions: Iterable[T], kinds: tuple[ArcKind, ...]
+) -> dict[str, list[T]]:
     return group_pairs(
         (place, t)
         for t in transitions

@@ -94,8 +94,8 @@ def _check_lags(row: str, sequence: Sequence[tuple[str, Timed]]) -> Iterator[Dia
             continue
         steps = {first: 1, column: -1}
         lags = list(accumulate(steps.get(c, 0) for c, _ in sequence))
-        fall = max(map(sub, accumulate(lags, max), lags))
-        rise = max(map(sub, lags, accumulate(lags, min)))
+        fall = max(map(sub, accumulate(lags, max), lags, strict=True))
+        rise = max(map(sub, lags, accumulate(lags, min), strict=True))
         # Readers that start together in any order are up to one draw ahead or behind.
         if (min(lags) >= 0 and fall > 1) or min(fall, rise) > 2:
             yield _ask(

@@ -15,7 +15,7 @@ from contextlib import suppress
 from dataclasses import replace
 from fractions import Fraction
 from itertools import cycle, islice
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from spn.core import budget
 from spn.core.distributions.exponential import Exponential
@@ -45,10 +45,8 @@ START_FIRINGS = 10  # for each transition; they take as long as starting a trial
 # lets one transition fire thousands of times before another does.
 RATE_RATIOS = (1e3, 1e30)
 
-K = TypeVar("K")
 
-
-def find_witnessed(net: Net, conditions: Mapping[K, Node]) -> set[K]:
+def find_witnessed[K](net: Net, conditions: Mapping[K, Node]) -> set[K]:
     """Return the keys of the conditions that are seen to hold in a tangible marking."""
     if not conditions:
         return set()
@@ -90,7 +88,7 @@ def visit_nearest(net: Net, examine: Callable[[Marking, bool], bool]) -> bool:
     return False
 
 
-def run_trials(net: Net, rewards: Mapping[K, Reward]) -> set[K]:
+def run_trials[K](net: Net, rewards: Mapping[K, Reward]) -> set[K]:
     """Return the keys of the rewards that some trial earns."""
     places = tuple(replace(p, order=None) for p in net.places)
     plain = replace(net, places=places, transitions=tuple(map(_make_plain, net.transitions)))
@@ -107,7 +105,7 @@ def run_trials(net: Net, rewards: Mapping[K, Reward]) -> set[K]:
     return earned
 
 
-def rule_out_by_delays(net: Net, conditions: Mapping[K, Node]) -> set[K]:
+def rule_out_by_delays[K](net: Net, conditions: Mapping[K, Node]) -> set[K]:
     """Return the keys of the conditions that the bounds of the delays are seen to prevent.
 
     A backup that starts every hour and takes at most 20 minutes never overlaps the next. Runs show

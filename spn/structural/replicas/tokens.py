@@ -67,7 +67,7 @@ def reduce_replicas(folded: Model) -> Model | None:
             if is_large(model.net):  # A few replicas have fewer nodes than all their rounds.
                 model = number_rounds(model)
             model = fuse_series(count_replicas(model, ClassCounter))
-    except (NotFoldableError, budget.WorkLimitError):
+    except NotFoldableError, budget.WorkLimitError:
         return None
     # In a tie, each replica would count once, but a transition with many tokens counts once in all.
     has_ties = all(t.distribution.atoms() for t in timed) and not is_persistent(model.net)

@@ -155,7 +155,7 @@ def _fit_hyperexponential(x: Floats, censored: Flags, rate: float) -> Distributi
     def loss(theta: Floats) -> float:
         try:
             value = -censored_likelihood(build(theta), x, censored)
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             return math.inf
         return value if math.isfinite(value) else math.inf
 

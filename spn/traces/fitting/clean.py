@@ -117,7 +117,7 @@ def validate_durations(durations: Sequence[float] | Floats) -> Floats:
     """Convert durations to seconds, shape (n,), without masked values; or raise DataError."""
     try:
         x = to_floats(durations.data if isinstance(durations, np.ma.MaskedArray) else durations)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         message = "durations must be numbers, in seconds, or time differences"
         raise make_error(
             DataError, "E0813", message, help="for timestamps, use numpy.diff"

@@ -159,7 +159,7 @@ class Events:
                 continue
             try:
                 label, action = codes[get("cat"), get("name")]
-            except (KeyError, TypeError):
+            except KeyError, TypeError:
                 label, action = self._code(get("cat"), get("name"))
             if not action:
                 continue
@@ -186,7 +186,7 @@ class Events:
                     self.coarsest = max(self.coarsest, start)
             try:
                 thread = rows[get("pid"), get("tid")]
-            except (KeyError, TypeError):
+            except KeyError, TypeError:
                 thread = self._thread(event)
             if action == _PLAIN:
                 add(label, thread, start_ns, duration_ns, -1, -1, -1, self.entry)
@@ -877,7 +877,8 @@ def _tensorflow_marks(table: Table, columns: Columns) -> Marks:
     """
     sources = [i for i, name in enumerate(table.names) if name == "_SOURCE"]
     at = np.flatnonzero(np.isin(columns.label, sources))
-    starts = columns.start_ns[at[columns.thread[at] == columns.thread[at[:1]]]]
+    threads = columns.thread[at]
+    starts = columns.start_ns[at[threads == threads[:1]]]
     if len(starts) < 2:
         starts = columns.start_ns[:1]
     # A merged timeline also spans the time in which the program saved each execution, or ran

@@ -401,7 +401,7 @@ def _from_json(element: JsonObject) -> Node:
 def _int(value: Any, missing: int) -> int:
     try:
         return int(value)
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         return missing
 
 

@@ -189,7 +189,7 @@ class Document:
         text = window.text[window.at : window.at + HEAD]
         try:
             _, end = _SCAN(text, 0)
-        except (StopIteration, json.JSONDecodeError, RecursionError):
+        except StopIteration, json.JSONDecodeError, RecursionError:
             return False
         return text[_SPACE(text, end).end() :][:1] == "{"  # type: ignore[union-attr]  # the pattern matches everywhere
 
@@ -260,7 +260,7 @@ def _parse_batch_fast(text: str, at: int) -> tuple[list[Any], int] | None:
     """
     try:
         _, last = _SCAN(text, at)
-    except (StopIteration, json.JSONDecodeError, RecursionError):
+    except StopIteration, json.JSONDecodeError, RecursionError:
         return None
     indent = len(text[at:last]) - len(text[at : last - 1].rstrip()) - 1
     follows = _BETWEEN(text, last)
@@ -293,7 +293,7 @@ def _parse_batch(text: str, at: int, comma: bool) -> tuple[list[Any], int]:
             at = follows.end()  # type: ignore[union-attr]  # the pattern matches everywhere
             if comma and not follows[1]:  # type: ignore[index]  # the pattern matches everywhere
                 break
-    except (StopIteration, json.JSONDecodeError, RecursionError, IndexError):
+    except StopIteration, json.JSONDecodeError, RecursionError, IndexError:
         pass
     return values, last
 

@@ -380,6 +380,6 @@ def _snake_case(name: str) -> str:
 def _parse_integer(value: Any, missing: int = 0) -> int:
     try:
         number = int(value)
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         return missing
     return number if 0 <= number < 2**62 else missing

@@ -104,7 +104,7 @@ class _DateReader:
                 continue
             try:
                 time, zone = self._parse(text)
-            except (ValueError, OverflowError):
+            except ValueError, OverflowError:
                 help = "write it like 2026-03-13 23:31:51, or leave the cell empty"
                 is_numeric = NUMERIC_DATE.match(text) and not text[:4].isdigit()
                 order = f" in the order {_MEANINGS[self.order]}" if is_numeric else ""

@@ -60,7 +60,7 @@ def read_times(sample: Sample, meaning: Meaning, roles: Roles, loaded: Loaded) -
     if roles.unit and scales == [None] and set(sample.texts[roles.unit]) <= CELL_UNITS.keys():
         cells = zip(series[0].texts, loaded[roles.unit].texts, strict=True)
         series = [replace(series[0], texts=[text and f"{text} {unit}" for text, unit in cells])]
-    durations = np.column_stack(list(map(parse_durations, series, scales)))
+    durations = np.column_stack(list(map(parse_durations, series, scales, strict=True)))
     if _ends_with_total(durations) and not roles.operation:
         sheet.report("sum of the other rows, left out", f"line {series[0].lines[-1]}")
         return Times(rows[:-1], durations[:-1])

@@ -11,7 +11,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from itertools import chain, pairwise
-from typing import Final, TypeVar
+from typing import Final
 
 import numpy as np
 from scipy.spatial import KDTree
@@ -38,8 +38,6 @@ STRETCHES: Final = (1.0, 1.25, 1.6)  # of the whole drawing, tried until no labe
 # them come from a generator that gives all nodes the same position.
 MAX_STACKED: Final = 4
 MIN_SPACING: Final = 0.2  # share of the usual distance; closer nodes would need too large a scale
-
-T = TypeVar("T", Place, Transition, Arc)
 
 
 def describe_imported(model: Model, notation: Notation | None, *, positions: bool) -> Diagram:
@@ -81,7 +79,7 @@ def describe_imported(model: Model, notation: Notation | None, *, positions: boo
     return diagram
 
 
-def _group_by_figure(parts: Iterable[T]) -> dict[int, list[T]]:
+def _group_by_figure[T: (Place, Transition, Arc)](parts: Iterable[T]) -> dict[int, list[T]]:
     """Collect the nodes or arcs that were unfolded from each element of the file."""
     return group_pairs((part.span.start if part.span else -1, part) for part in parts)
 

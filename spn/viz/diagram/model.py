@@ -12,7 +12,7 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from enum import StrEnum
 from itertools import chain
-from typing import Final, Literal, TypeVar
+from typing import Final, Literal
 
 from spn.core.expr.nodes import ONE
 from spn.core.expr.text import to_text
@@ -53,7 +53,6 @@ TIMERS_NOTE: Final = (
 )
 
 Notation = Literal["bars", "boxes"]
-T = TypeVar("T")
 
 
 class Look(StrEnum):
@@ -301,7 +300,7 @@ def name_timer(number: int) -> str:
     return (name_timer(rest - 1) if rest else "") + chr(ord("A") + last)
 
 
-def find_arrivals(arcs: Iterable[tuple[T, ArcKind, Hashable]]) -> list[T]:
+def find_arrivals[T](arcs: Iterable[tuple[T, ArcKind, Hashable]]) -> list[T]:
     """Return the transitions that add tokens, and take none that they do not put back.
 
     Each of `arcs` is a transition, the kind of the arc, and a place.

@@ -79,7 +79,9 @@ class _Overlay:
             replace(self._annotate_node(k, node), is_added=False, added_notes=())
             for k, node in enumerate(self.diagram.nodes)
         )
-        lines = tuple(map(self._annotate_arc, self.diagram.lines, self.quantities.arcs))
+        lines = tuple(
+            map(self._annotate_arc, self.diagram.lines, self.quantities.arcs, strict=True)
+        )
         remarks = [f"method {self.result.method}"]
         for p in self.model.parameters:
             if p.name == self.model.size_parameter:

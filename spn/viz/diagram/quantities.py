@@ -393,7 +393,9 @@ class Quantities:
         """Return the total throughput of some transitions for each copy, unless a copy has none."""
         if not all(transitions):
             return ()
-        return self._request(Unit.RATE, map(self._add_throughputs, transitions, copies))
+        return self._request(
+            Unit.RATE, map(self._add_throughputs, transitions, copies, strict=True)
+        )
 
     def _express_arc(self, line: Line) -> Copies:
         """Return the throughput of the transitions that have an arc, which in a box are only some."""

@@ -98,7 +98,7 @@ class Games:
             return {"error": error.diagnostics[0].message}
         except ValueError as error:
             return {"error": str(error)}
-        except (KeyError, TypeError, IndexError):
+        except KeyError, TypeError, IndexError:
             return {"error": "invalid game request"}
 
     def _begin(self, request: Mapping[str, Any]) -> dict[str, Any]:
