@@ -83,7 +83,8 @@ class Analyses:
         lines = [] if texts is None else [" ".join(text.split()) for text in list_names(texts)]
         has_target = lines or {"precision", "absolute"} & {*options}
         options.setdefault("paired", options.get("horizon") is not None and not has_target)
-        return cls(**given | {"require": tuple(dict.fromkeys(lines))})
+        given["require"] = tuple(dict.fromkeys(lines))
+        return cls(**given)
 
     def add_scan(self, models: Models, grid: Grid, params: Params) -> Grid:
         """Return the grid with the values at which the search for a crossing begins, if any."""

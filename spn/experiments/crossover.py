@@ -52,8 +52,10 @@ def scan_values(ends: Sequence[Point], name: str) -> list[float]:
         values,
     )
     low, high = values
-    space = np.geomspace if 0 < GEOMETRIC_RATIO * low <= high else np.linspace
-    values = space(low, high, SCAN_POINTS).tolist()
+    if 0 < GEOMETRIC_RATIO * low <= high:
+        values = np.geomspace(low, high, SCAN_POINTS).tolist()
+    else:
+        values = np.linspace(low, high, SCAN_POINTS).tolist()
     return sorted({round(x) for x in values}) if parameters[0].kind == "count" else values
 
 

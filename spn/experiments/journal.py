@@ -104,5 +104,6 @@ def _restore_result(data: dict[str, Any]) -> Result:
 
 
 def _restore_note(data: dict[str, Any]) -> Note:
-    names = {key: tuple(data[key]) for key in ("measures", "subjects", "shares")}
-    return Note(**data | names | {"kind": NoteKind(data["kind"])})
+    names: dict[str, Any] = {key: tuple(data[key]) for key in ("measures", "subjects", "shares")}
+    names["kind"] = NoteKind(data["kind"])
+    return Note(**data | names)

@@ -234,7 +234,9 @@ class RequirementCheck:
             until: PatientRule, limit: Mapping[str, float], kept: Result | None = None
         ) -> Result:
             added = {"confidence": self._choose_confidence(given), "until": until, **limit}
-            options = given | {name: x for name, x in added.items() if name in accepted}
+            options: dict[str, Any] = given | {
+                name: x for name, x in added.items() if name in accepted
+            }
             rest = drop_measures(model, kept.measures) if kept is not None else model
             result = solve(rest, method, **options).require_all_measures()
             if kept is not None:

@@ -158,7 +158,7 @@ class Files(Resolver, Reader):
         from spn.traces import read_rows
 
         columns = read_rows(self._find(file), warn=self.warnings.append)
-        return np.column_stack(list(columns.values())) / 1e9
+        return np.asarray(np.column_stack(list(columns.values())) / 1e9)
 
     @_remembered
     def samples(self, file: Text, options: Mapping[str, str]) -> tuple[Exact, ...]:

@@ -76,7 +76,7 @@ def calculate(op: BinaryOp | Function, *operands: Any) -> Any:
 
 
 def _is_small_integer(value: Any) -> bool:
-    return np.asarray(value).dtype.kind == "i" and np.abs(value).max() < MAX_VECTOR_OPERAND
+    return np.asarray(value).dtype.kind == "i" and int(np.abs(value).max()) < MAX_VECTOR_OPERAND
 
 
 def describe_range_problem(value: Scalar) -> str:

@@ -32,7 +32,7 @@ def extract_meaning(node: object) -> Hashable:
         return frozenset(Counter(parts).items()) if is_block else parts
     if is_dataclass(node):
         values = (getattr(node, f.name) for f in fields(node) if f.compare and f.name != "doc")
-        return type(node), *map(extract_meaning, values)
+        return type(node).__name__, *map(extract_meaning, values)
     return node
 
 

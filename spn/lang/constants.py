@@ -93,7 +93,7 @@ def _identify(value: object) -> Hashable:
         return value
     if isinstance(value, np.ndarray):
         return value.shape, value.tobytes()
-    return type(value), repr(value)
+    return type(value).__name__, repr(value)
 
 
 def define_constant(s: ast.Param, given: Any, frame: Frame, evaluator: Evaluator) -> object:
@@ -157,7 +157,7 @@ class UserFunction:
     def __init__(self, statement: ast.Param, home: Frame) -> None:
         self.statement = statement
         self.home = home
-        self._results: dict[Hashable, Scalar] = {}
+        self._results: dict[tuple[object, ...], Scalar] = {}
         self._arguments: dict[int, list[ast.Expr | None]] = {}  # of each call, by position
 
     def call(self, call: ast.Call, caller: Frame, evaluator: Evaluator) -> Value:

@@ -15,7 +15,7 @@ from spn.lang.scope import EvaluationError, Kind
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import quoted
 
-# Looking up a member of an enumeration is slow in Python 3.11.
+# A global name is found faster than a member of an enumeration.
 DIST = Kind.DIST
 INSTANCE = Kind.INSTANCE
 Pattern = tuple[int | str | None, ...]  # None matches any index

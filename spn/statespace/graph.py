@@ -61,7 +61,9 @@ def graph_of(search: Search) -> Graph:
     lengths = arrays["row_lengths"][:states]
     immediate = np.array([not isinstance(t, Timed) for t in search.net.transitions], dtype=bool)
     vanishing = lengths > 0
-    vanishing[lengths > 0] = immediate[arrays["labels"][search.indptr()[:-1][vanishing]]]
+    first_arcs = search.indptr()[:-1][vanishing]
+    first_labels = arrays["labels"][first_arcs]
+    vanishing[lengths > 0] = immediate[first_labels]
     return Graph(
         markings=search.markings,
         vanishing=vanishing,

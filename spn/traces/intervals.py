@@ -74,4 +74,4 @@ def without(a: Intervals, b: Intervals) -> Intervals:
 def covers(a: Intervals, at: Ints) -> Flags:
     """Whether each time lies in ``a``."""
     index = np.searchsorted(a.start, at, side="right") - 1
-    return (index >= 0) & (at < np.append(a.end, 0)[index])
+    return np.asarray((index >= 0) & (at < np.append(a.end, 0)[index]))

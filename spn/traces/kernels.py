@@ -71,7 +71,7 @@ def _find_unobserved_operators(trace: Trace) -> Ints:
     parts = trace.part[operators]
     starts = trace.start_ns[operators]
     ends = starts + trace.duration_ns[operators]
-    return operators[(ends < first[parts]) | (starts > last[parts])]
+    return np.asarray(operators[(ends < first[parts]) | (starts > last[parts])])
 
 
 def count_process_devices(trace: Trace) -> tuple[int, int]:

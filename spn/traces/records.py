@@ -271,9 +271,9 @@ class Trace(Tabular):
     def matching(self, pattern: str) -> Flags:
         """Return a mask of the records whose name contains a regular expression."""
         search = re.compile(pattern).search
-        return np.array([bool(search(name)) for name in self.operations], dtype=bool)[
-            self.operation
-        ]
+        return np.asarray(
+            np.array([bool(search(name)) for name in self.operations], dtype=bool)[self.operation]
+        )
 
     def select(self, operation: str) -> Flags:
         """Return a mask of an operation's executions that have a positive duration.

@@ -294,7 +294,9 @@ def members(trace: Trace, complete_steps: Steps, mark: str | None = None) -> Int
     """Return each record's index into ``steps(trace, mark)``, or -1 if it is in no step."""
     boundaries = _find_boundaries(trace, mark)
     # Index -1 selects the appended sentinel.
-    return np.append(_step_indices(trace, boundaries, complete_steps), -1)[boundaries.step_of]
+    return np.asarray(
+        np.append(_step_indices(trace, boundaries, complete_steps), -1)[boundaries.step_of]
+    )
 
 
 def retained_marks(trace: Trace, complete_steps: Steps) -> Flags:

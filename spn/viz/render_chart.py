@@ -441,7 +441,7 @@ def _markers(axes: Axes, s: Series, colour: str, marker: str) -> None:
 def _errors(s: Series) -> Floats:
     """Return the lower and the upper lengths of the error bars, using 0 for infinite ones."""
     lengths = np.subtract([s.y, s.high], [s.low, s.y])
-    return np.nan_to_num(lengths, posinf=0).clip(0)
+    return np.asarray(np.nan_to_num(lengths, posinf=0).clip(0))
 
 
 def _bars(axes: Axes, chart: Chart) -> None:

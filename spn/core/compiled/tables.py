@@ -205,7 +205,8 @@ class Tables:
                 self._takers[place].append(i)
             # A token that is put back joins the end of its queue, which a net change cannot say.
             taken = self._queues.keys() & find_arc_places(t, INPUT)
-            record["variable_effect"] |= bool(taken & find_arc_places(t, OUTPUT))
+            if taken & find_arc_places(t, OUTPUT):
+                record["variable_effect"] = True
         if record["variable_enabling"] or record["variable_effect"]:
             record["arcs"] = _append(self.arcs, self._merge_arcs(t))
         if not record["variable_effect"]:

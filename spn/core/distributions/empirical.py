@@ -85,9 +85,11 @@ class Empirical(Distribution):
         return self._moments[1]
 
     def cdf(self, x: Floats | float) -> Floats:
-        return np.concatenate(([0.0], self.sums))[
-            np.searchsorted(self._floats(), to_floats(x), side="right")
-        ]
+        return np.asarray(
+            np.concatenate(([0.0], self.sums))[
+                np.searchsorted(self._floats(), to_floats(x), side="right")
+            ]
+        )
 
     def survival(self, x: Floats | float) -> Floats:
         above = np.append(sum_tails(self.weights), 0.0)

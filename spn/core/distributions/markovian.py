@@ -28,7 +28,7 @@ def phase_type_cdf(chain: PhaseType, x: Floats | float) -> Floats:
 
 def phase_type_survival(chain: PhaseType, x: Floats | float) -> Floats:
     """Return P(not absorbed by x), summing only positive terms for accuracy in the tail."""
-    return np.where(np.asarray(x) <= 0, 1.0, _evaluate(chain, x)[1])
+    return np.asarray(np.where(np.asarray(x) <= 0, 1.0, _evaluate(chain, x)[1]))
 
 
 def _evaluate(chain: PhaseType, x: Floats | float) -> Floats:

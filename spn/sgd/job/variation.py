@@ -545,7 +545,7 @@ def _extend_sample(times: Floats) -> Floats:
     scale = min(np.median(gaps * np.arange(1, len(gaps) + 1)), totals.std())
     tail = -scale * np.log((np.arange(copies) + 0.5) / copies)
     rows[-copies:] *= 1 + (tail - tail.mean())[:, None] / totals[-1]
-    return rows
+    return np.asarray(rows)
 
 
 def fit_mixture(seconds: Floats) -> Distribution:

@@ -145,9 +145,9 @@ def sampling_error(job: Profile, attribute: str) -> float:
     # Local SGD communicates only in every k-th step, so durations are averaged over whole periods.
     period = job.schedule.period if job.schedule and attribute == "duration" else 1
     steps = min(map(len, job.runs))
-    seconds = [[getattr(step, attribute) for step in run[:steps]] for run in job.runs]
+    seconds = np.array([[getattr(step, attribute) for step in run[:steps]] for run in job.runs])
     if find_loader(job):  # The data loader has an error of its own.
-        seconds -= np.array([[step.loading for step in run[:steps]] for run in job.runs])
+        seconds = seconds - np.array([[step.loading for step in run[:steps]] for run in job.runs])
     # Workers wait for each other, so only different steps count as independent.
     times = np.mean(seconds, axis=0)
     times = times[: steps - steps % period].reshape(-1, period).mean(axis=1)

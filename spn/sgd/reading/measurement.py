@@ -90,7 +90,7 @@ class _LocalClock(NamedTuple):
     def read(self, device_times: Ints) -> Floats:
         """Convert device times to local times."""
         times = np.clip(device_times, self.zero, self.stop)
-        return (times - self.zero - length_before(self.blocked, times)) * NS
+        return np.asarray((times - self.zero - length_before(self.blocked, times)) * NS)
 
 
 def measure_steps(trace: Trace, marks: Steps, mark: str | None) -> list[MeasuredStep]:

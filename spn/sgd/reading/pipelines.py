@@ -264,10 +264,11 @@ class _PassReader:
         messages = records[trace.kind[records] == Kind.COMMUNICATION]
         issued = length_before(busy, self.start[messages]) * NS
         local = busy.length() * NS + overhead
+        first = int(records[0])
         return MeasuredStep(
             worker=worker,
-            rank=int(trace.rank[records[0]]),
-            number=int(trace.mark_number[trace.step[records[0]]]),
+            rank=int(trace.rank[first]),
+            number=int(trace.mark_number[int(trace.step[first])]),
             start=(start - int(self.start[0])) * NS,
             duration=(stop - start) * NS,
             local=local,

@@ -23,6 +23,7 @@ from typing import Any
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.files import StrPath
 from spn.core.formatting import count
 from spn.core.note import Note
@@ -328,8 +329,8 @@ def _measure_period(marks: Steps, steps: Sequence[MeasuredStep]) -> float | None
         of_rank = marks.rank == rank
         marks_per_step = min(step.marks for step in steps if step.rank == rank)
         follows = (np.diff(marks.number[of_rank]) == 1) & (np.diff(marks.part[of_rank]) == 0)
-        starts = marks.start[of_rank]
-        ends = starts + marks.step[of_rank]
+        starts: Floats = marks.start[of_rank]
+        ends: Floats = starts + marks.step[of_rank]
         ends[:-1] = np.where(follows, starts[1:], ends[:-1])
         # A host can run far ahead of its device, also when the recording begins. Counted from the
         # first mark, the steps of deepview_cnn would take 244 ms instead of 131 ms.

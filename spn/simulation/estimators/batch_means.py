@@ -536,9 +536,8 @@ def _shifted_totals(runs: Sequence[Floats], cut: int) -> Floats:
     size = (len(runs[0]) - cut) // GROUPS
     begin = len(runs[0]) - size * GROUPS
     ends = np.sum([run[begin:].sum(axis=0) for run in runs], axis=0)
-    return np.asarray(
-        ends - np.cumsum(np.sum([run[begin : begin + size] for run in runs], axis=0), axis=0)
-    )
+    first = np.sum([run[begin : begin + size] for run in runs], axis=0)
+    return np.asarray(ends - first.cumsum(axis=0))
 
 
 class Replications:

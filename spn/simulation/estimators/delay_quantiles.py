@@ -39,12 +39,12 @@ def list_quantiles(measures: Iterable[Measure]) -> Iterator[tuple[Measure, Delay
 
 def total_delays(delays: list[Delay], times: Floats) -> Floats:
     """Total some times for each measure. Quantiles use their sum, to find the warm-up."""
-    totals = []
+    totals: list[float] = []
     for delay in delays:
         if delay.within is None:
             totals.append(times[np.isfinite(times)].sum())
         else:
-            totals.append((times <= float(delay.within) * (1 + ROUNDING)).sum())
+            totals.append(int((times <= float(delay.within) * (1 + ROUNDING)).sum()))
     return np.array(totals, dtype=np.float64)
 
 

@@ -228,7 +228,7 @@ class TokenDelayEstimation(Estimation):
         yield from super()._notes(sample)
         names = tuple(m.name for m in self.model.measures)
         finished, lost = np.sum([s.tracker.count_jobs() for s in self.runs.token_streams], axis=0)
-        yield from note_exits(self.model.net, self._first_delay(), names, finished, lost)
+        yield from note_exits(self.model.net, self._first_delay(), names, int(finished), int(lost))
 
     def _estimate(self, sample: Outcome) -> None:
         super()._estimate(sample)

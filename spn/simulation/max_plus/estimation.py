@@ -56,7 +56,7 @@ class Runs:
         self.runner = runner
         self.control = control
         cheap = FIRST_FIRINGS / runner.firings_per_cycle
-        required = WARM_UP_PER_LAG * (runner.graph.lags.max() - 1)
+        required = WARM_UP_PER_LAG * (int(runner.graph.lags.max()) - 1)
         # With powers of two, similar nets measure the same cycles, which keeps them paired.
         self.warm_up = _round_up(max(1, cheap, required))
         self.cycles = 0

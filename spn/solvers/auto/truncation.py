@@ -118,7 +118,8 @@ def solve(solver: Solver, model: Model, precision: float | None = None) -> Resul
         elif cause.code == UNBOUNDED:
             kind = Overload if outcome is UNSTABLE else Diagnostic
             values = {f.name: getattr(cause, f.name) for f in fields(cause)}
-            raise NotApplicableError(kind(**values | {"notes": (*cause.notes, outcome)})) from None
+            values["notes"] = (*cause.notes, outcome)
+            raise NotApplicableError(kind(**values)) from None
         else:
             result = solver.solve(model)
     assert result.provenance is not None

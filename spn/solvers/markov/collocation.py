@@ -43,11 +43,11 @@ class Rule:
 
     def values(self, x: Floats) -> Floats:
         """Evaluate the basis polynomials at `x`, one per column."""
-        return legendre.legvander(2 * x - 1, len(self.basis) - 1) @ self.basis
+        return np.asarray(legendre.legvander(2 * x - 1, len(self.basis) - 1) @ self.basis)
 
     def derivatives(self, x: Floats) -> Floats:
         """Evaluate the derivatives of the basis polynomials at `x`, one per column."""
-        return legendre.legvander(2 * x - 1, len(self.slope) - 1) @ self.slope
+        return np.asarray(legendre.legvander(2 * x - 1, len(self.slope) - 1) @ self.slope)
 
     def density(self, cumulative: Floats, h: float) -> Floats:
         """Differentiate a function given at `ends`, on an interval of length `h`.

@@ -265,7 +265,7 @@ def _large_chain_steps(
     n = rates.n
     iterate = partial(_iterate, rates, tolerance)
     exits = rates.exits() if jumps is None else jumps.exits
-    stiff = exits.max() > STIFF * exits.min()
+    stiff = bool(exits.max() > STIFF * exits.min())
     if jumps is None and fits_in_memory(rates, 12):
         jumps = build_jump_chain(rates)
     elimination = _Elimination(rates, LONG_WORK)

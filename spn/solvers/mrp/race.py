@@ -99,7 +99,7 @@ class Race:
             if k != but:
                 side = 0
                 if but is not None and is_atom and r.has_atoms():
-                    side = np.sign(r.priority - self.runners[but].priority)
+                    side = int(np.sign(r.priority - self.runners[but].priority))
                 probability = probability * r.survival(t + side * (TIE * t + 1e-300))
         return probability
 

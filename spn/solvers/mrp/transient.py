@@ -627,7 +627,7 @@ def _as_operator(matrix: Floats) -> ArrayFunction:
 
         def multiply(rows: Floats) -> Floats:
             budget.spend(rows.size * n / BLAS_SPEEDUP / budget.OPERATIONS_PER_UNIT)
-            return rows @ matrix
+            return np.asarray(rows @ matrix)
 
         return multiply
     from scipy.sparse import csr_array

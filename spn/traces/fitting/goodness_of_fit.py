@@ -236,7 +236,9 @@ def spread_ties(x: Floats, grid: float) -> Floats:
     if grid == 0 or len(values) == len(x):
         return x
     tie_rank = number_within_groups(counts)
-    return np.repeat(values, counts) + grid * ((tie_rank + 0.5) / np.repeat(counts, counts) - 0.5)
+    return np.asarray(
+        np.repeat(values, counts) + grid * ((tie_rank + 0.5) / np.repeat(counts, counts) - 0.5)
+    )
 
 
 def grid_of(x: Floats) -> float:

@@ -18,7 +18,7 @@ from itertools import product
 import numpy as np
 
 from spn.core import budget
-from spn.core.arrays import Floats
+from spn.core.arrays import Floats, Ints
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.erlang import Erlang
 from spn.core.distributions.mixture import Mixture
@@ -104,7 +104,7 @@ def _finalists(
     return chosen
 
 
-def _candidate_orders(stages: int) -> Floats:
+def _candidate_orders(stages: int) -> Ints:
     """Return roughly geometric orders, which limit the search with three or more branches."""
     return np.array([k for k in (1, 2, 3, 4, 6, 8, 11, 15, 20, 27, 36, 48, 64, 85) if k <= stages])
 

@@ -575,7 +575,7 @@ def _clear_activation_gradients(events: Events, columns: Columns) -> None:
 def _select_backward(table: Table, columns: Columns) -> Flags:
     """Mark the records of the backward pass."""
     is_backward = [bool(_BACKWARD.search(name)) for name in table.names]
-    return np.array(is_backward, dtype=bool)[columns.label]
+    return np.asarray(np.array(is_backward, dtype=bool)[columns.label])
 
 
 def _weigh_frozen_parameters(events: Events, columns: Columns) -> float:

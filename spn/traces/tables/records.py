@@ -170,7 +170,7 @@ def shuffle_counted(series: Series) -> Ints:
     counts = np.nan_to_num(parse_numbers(series), posinf=-1)
     if len(invalid := np.flatnonzero((counts < 0) | (counts % 1 > 0))):
         help = "give how often each duration occurred, not its share"
-        raise series.make_error(invalid[0], "is not a count", help)
+        raise series.make_error(int(invalid[0]), "is not a count", help)
     if counts.sum() > MAX_COUNTED:
         message = f"the counts of {series.sheet.path} add up to more than {MAX_COUNTED:,}"
         raise make_error(DataError, "E0802", message, help="divide them all by 1,000, and round")

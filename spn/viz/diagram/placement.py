@@ -444,9 +444,8 @@ def _split_into_chords(lines: Sequence[tuple[int, Sequence[Point]]]) -> tuple[Fl
     # deviates by at most 0.75 * bend / steps^2, where the bend is the largest second difference.
     bend = np.hypot(*np.diff(points, n=2, axis=1)).max(axis=0)
     length = np.hypot(*np.diff(points, axis=1)).sum(axis=0)
-    steps = np.maximum(
-        1, np.ceil(np.maximum(length / MAX_CHORD, np.sqrt(0.75 * bend / MAX_DEVIATION)))
-    ).astype(np.int64)
+    needed = np.maximum(length / MAX_CHORD, np.sqrt(0.75 * bend / MAX_DEVIATION))
+    steps = np.ceil(needed).clip(1).astype(np.int64)
     piece = np.repeat(np.arange(len(owner)), steps)
     step = number_within_groups(steps)
     controls = list(points[:, :, piece].swapaxes(0, 1))
@@ -486,9 +485,8 @@ def _intersects_text(pieces: _Pieces, texts: Floats) -> Flags:
     a, b, c, d = (
         (x1 - x0) * (y - y0) - (y1 - y0) * (x - x0) for x in (left, right) for y in (top, bottom)
     )
-    crossed = (np.minimum(np.minimum(a, b), np.minimum(c, d)) <= 0) & (
-        np.maximum(np.maximum(a, b), np.maximum(c, d)) >= 0
-    )
+    sides = np.array([a, b, c, d])
+    crossed = (sides.min(axis=0) <= 0) & (sides.max(axis=0) >= 0)
     return np.asarray(crossed & (_measure_gaps(pieces, texts) <= 0))
 
 

@@ -238,6 +238,6 @@ def test_rounding_does_not_create_an_exit_from_a_phase() -> None:
     row = (-1.0, *(0.1,) * 10)
     rows = [row] + [tuple(-1.0 if i == j else 0.0 for j in range(n)) for i in range(1, n)]
     distribution = PhaseTypeDistribution(alpha=(1.0,) + (0.0,) * 10, generator=tuple(rows))
-    assert np.cumsum(row[1:])[-1] < 1  # Since Python 3.12, sum() corrects the rounding.
+    assert np.cumsum(row[1:])[-1] < 1  # sum() would correct the rounding.
     assert distribution.walk.jumps[0][-1] == 1.0
     assert distribution.mean() == pytest.approx(2)

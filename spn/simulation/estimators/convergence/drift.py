@@ -100,7 +100,7 @@ def check_drift(
             severity = Severity.UNRESOLVABLE if is_lasting else Severity.UNSAMPLED
             yield Problem(severity, message, direct_measures, math.inf, kind=kind, subjects=(name,))
             is_large = sum(run.marking[p] for run in runs) > MAX_TRANSFERS
-            ends_run = is_congested[p] and is_lasting and is_large
+            ends_run = bool(is_congested[p] and is_lasting and is_large)
             yield Problem(
                 Severity.MINOR, message, measures, kind=kind, subjects=(name,), ends_run=ends_run
             )
