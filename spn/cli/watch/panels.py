@@ -350,7 +350,7 @@ def measure_node(task: Task, report: Report) -> Panel:
         if len(sharing) > len(arms.get(node.name, [node.name])):
             shares["utilisation in all"] = add_all(Utilisation(t.name) for t in sharing)
         measures += [Measure(name=x, body=y, unit="%", unit_factor=0.01) for x, y in shares.items()]
-    options = {"max_seconds": NODE_SECONDS} | read_options(revision)
+    options: dict[str, Any] = {"max_seconds": NODE_SECONDS} | read_options(revision)
     result = _solve(replace(model, measures=tuple(measures), properties=()), report, **options)
     estimates = dict(result.measures)
     if (rate := estimates.get("throughput")) and not model.unitless:
