@@ -1,6 +1,7 @@
 from typing import Any
 
 from spn.kernels.elimination import elimination_tree as elimination_tree
+from spn.kernels.elimination import reduce_band as reduce_band
 from spn.kernels.elimination import reduce_states as reduce_states
 from spn.kernels.elimination import reduced_solve as reduced_solve
 from spn.kernels.graphs import breadth_first as breadth_first
@@ -16,12 +17,12 @@ from spn.kernels.jobs import MixedJobsError as MixedJobsError
 from spn.kernels.jobs import RepeatedJobError as RepeatedJobError
 from spn.kernels.krylov import Preconditioned as Preconditioned
 from spn.kernels.krylov import pivots as pivots
+from spn.kernels.markov import compress_rates as compress_rates
 from spn.kernels.markov import exit_rates as exit_rates
 from spn.kernels.markov import power_step as power_step
 from spn.kernels.markov import sweep as sweep
 from spn.kernels.markov import transpose_jumps as transpose_jumps
 from spn.kernels.markov import unbalance as unbalance
-from spn.kernels.markov import uniformise as uniformise
 from spn.kernels.max_plus import Recursion as Recursion
 from spn.kernels.net import NetTables as NetTables
 from spn.kernels.sampling import apply_erfc as apply_erfc
@@ -39,6 +40,8 @@ from spn.kernels.stamps import Tally as Tally
 from spn.kernels.stamps import TokenQueue as TokenQueue
 from spn.kernels.state_space import Explorer as Explorer
 from spn.kernels.state_table import fill_hash_table as fill_hash_table
+from spn.kernels.uniformisation import fill_slices as fill_slices
+from spn.kernels.uniformisation import uniformise as uniformise
 
 # Enumerations of the .pxd files.
 ArcType: Any

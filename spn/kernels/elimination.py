@@ -1,8 +1,9 @@
-"""Sparse state reduction without subtraction, on a symmetric pattern with explicit zeros.
+"""State reduction without subtraction, in a band or on a symmetric pattern with explicit zeros.
 
-State k owns the entries ``start[k]:start[k + 1]`` of the factors. ``later`` holds its neighbours at
-the time of its elimination, ``upper`` the rates to them, and ``lower`` the rates from them divided
-by its exit rate. See T. A. Davis, Direct Methods for Sparse Linear Systems (2006), chapter 4.
+In a pattern, state k owns the entries ``start[k]:start[k + 1]`` of the factors. ``later`` holds its
+neighbours at the time of its elimination, ``upper`` the rates to them, and ``lower`` the rates from
+them divided by its exit rate. See T. A. Davis, Direct Methods for Sparse Linear Systems (2006),
+chapter 4.
 """
 
 from typing import Any
@@ -13,6 +14,47 @@ from cython.cimports.spn.kernels.common import CHECK_INTERVAL, Index, Int64Vecto
 
 from spn.kernels.graphs import poll_signals
 from spn.kernels.memory import Arena
+
+
+def reduce_band(matrix: Vector, stride: Index, band: Index, pi: Vector, check: Any) -> None:
+    """Write an unnormalised stationary vector, calling ``check`` regularly.
+
+    The rate from i to j is ``matrix[i * stride + j]`` if |i - j| <= ``band``, and is overwritten.
+    """
+    n = len(pi)
+    work: Index = 0
+    with nogil:
+        for k in range(n - 1, 0, -1):
+            low: Index = max(0, k - band)
+            onto: Index = low
+            while onto < k and matrix[k * stride + onto] == 0.0:
+                onto += 1
+            total: double = 0.0
+            for j in range(onto, k):
+                total += matrix[k * stride + j]
+            for i in range(low, k):
+                if matrix[i * stride + k] > 0.0:
+                    factor: double = matrix[i * stride + k] / total
+                    matrix[i * stride + k] = factor
+                    for j in range(onto, k):
+                        matrix[i * stride + j] += factor * matrix[k * stride + j]
+                    work += k - onto
+            if work > CHECK_INTERVAL:
+                work = 0
+                with gil:
+                    check()
+        pi[0] = 1.0
+        vanished: Index = 0  # Rescaling has rounded the states before this one to 0.
+        for k in range(1, n):
+            total = 0.0
+            for i in range(max(0, k - band), k):
+                total += pi[i] * matrix[i * stride + k]
+            pi[k] = total
+            if total > 1.0:
+                for i in range(vanished, k + 1):
+                    pi[i] /= total
+                while vanished < k and pi[vanished] == 0.0:
+                    vanished += 1
 
 
 def elimination_tree(

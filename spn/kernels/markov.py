@@ -5,20 +5,65 @@ transposed jump matrix T(i, j) = rate(j, i) / exit rate(j), whose fixed point is
 states. Neither has a diagonal.
 """
 
-from typing import Any
-
-from cython import address, bint, cast, cfunc, double, exceptval, gil, nogil, pointer, sizeof
+from cython import bint, cast, double, nogil, pointer, sizeof
 from cython.cimports.libc.math import fabs
-from cython.cimports.spn.kernels.common import (
-    CHECK_INTERVAL,
-    Index,
-    Int32Vector,
-    Int64Vector,
-    Vector,
-)
+from cython.cimports.spn.kernels.common import Index, Int32Vector, Int64Vector, Vector
 
 from spn.kernels.graphs import poll_signals
 from spn.kernels.memory import Arena
+
+
+def compress_rates(
+    rows: Int64Vector,
+    columns: Int64Vector,
+    values: Vector,
+    indptr: Int64Vector,
+    targets: Int64Vector,
+    sums: Vector,
+) -> None:
+    """Write the rows for positive triplets off the diagonal, with one sum for each target.
+
+    Two counting sorts, by column and then by row, take linear time. ``indptr`` is zero on entry.
+    """
+    n = len(indptr) - 1
+    arena = Arena()
+    cursor = cast(pointer[Index], arena.allocate(n + 1, sizeof(Index)))
+    order = cast(pointer[Index], arena.allocate(len(rows), sizeof(Index)))
+    with nogil:
+        for p in range(len(rows)):
+            cursor[columns[p] + 1] += 1
+            indptr[rows[p] + 1] += 1
+        for i in range(n):
+            cursor[i + 1] += cursor[i]
+            indptr[i + 1] += indptr[i]
+        for p in range(len(rows)):
+            poll_signals(p)
+            order[cursor[columns[p]]] = p
+            cursor[columns[p]] += 1
+        for i in range(n):
+            cursor[i] = indptr[i]
+        for p in range(len(rows)):
+            poll_signals(p)
+            triplet: Index = order[p]
+            row: Index = rows[triplet]
+            if row == columns[triplet] or not values[triplet] > 0.0:
+                continue
+            at: Index = cursor[row]
+            if at > indptr[row] and targets[at - 1] == columns[triplet]:
+                sums[at - 1] += values[triplet]
+            else:
+                targets[at] = columns[triplet]
+                sums[at] = values[triplet]
+                cursor[row] += 1
+        used: Index = 0
+        for i in range(n):
+            begin: Index = indptr[i]
+            indptr[i] = used
+            for p in range(begin, cursor[i]):
+                targets[used] = targets[p]
+                sums[used] = sums[p]
+                used += 1
+        indptr[n] = used
 
 
 def exit_rates(indptr: Int64Vector, values: Vector, exits: Vector) -> None:
@@ -115,73 +160,3 @@ def power_step(
         for i in range(len(x)):
             change += fabs(y[i] - x[i])
     return change
-
-
-@cfunc
-@nogil
-@exceptval(check=False)
-def is_settled(x: pointer[double], y: pointer[double], n: Index, steps: Index) -> bint:
-    """Return whether ``steps`` more steps like that from x to y leave six digits of all entries."""
-    for i in range(n):
-        if fabs(y[i] - x[i]) * steps > 1e-6 * fabs(y[i]) + 1e-100:
-            return False
-    return True
-
-
-def uniformise(
-    starts: Int64Vector,
-    sources: Int32Vector,
-    jumps: Vector,
-    diagonal: Vector,
-    initial: Vector,
-    first: Index,
-    weights: Vector,
-    survival: Vector,
-    tolerance: double,
-    after: Vector,
-    spent: Vector,
-    check: Any,
-) -> int:
-    """Add weights[k] x P^k to ``after`` and survival[k] x P^k to ``spent``, over all k.
-
-    P consists of the transposed ``jumps`` and the ``diagonal``. Both series start at k = ``first``
-    and are 0 and 1 before. ``initial`` holds x and is overwritten. Steps never grow, so the iteration
-    ends when the remaining ones cannot add up to ``tolerance`` and small entries have settled too. Calls ``check`` regularly and
-    returns the number of products.
-    """
-    n = len(initial)
-    arena = Arena()
-    x: pointer[double] = address(initial[0])
-    y: pointer[double] = cast(pointer[double], arena.allocate(n, sizeof(double)))
-    last: Index = first + len(weights) - 1
-    products: Index = last
-    interval: Index = 1 + CHECK_INTERVAL // (n + len(jumps))
-    with nogil:
-        for k in range(last + 1):
-            if (k + 1) % interval == 0:
-                with gil:
-                    check()
-            weight: double = weights[k - first] if k >= first else 0.0
-            tail: double = survival[k - first] if k >= first else 1.0
-            change: double = 0.0
-            for i in range(n):
-                after[i] += weight * x[i]
-                spent[i] += tail * x[i]
-                inflow: double = diagonal[i] * x[i]
-                for p in range(starts[i], starts[i + 1]):
-                    inflow += jumps[p] * x[sources[p]]
-                y[i] = inflow
-                change += fabs(inflow - x[i])
-            if k < last and change * (last - k) <= tolerance and is_settled(x, y, n, last - k):
-                weight = 0.0
-                tail = max(0, first - (k + 1))
-                for j in range(max(0, k + 1 - first), len(weights)):
-                    weight += weights[j]
-                    tail += survival[j]
-                for i in range(n):
-                    after[i] += weight * y[i]
-                    spent[i] += tail * y[i]
-                products = k + 1
-                break
-            x, y = y, x
-    return products

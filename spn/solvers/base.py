@@ -106,9 +106,22 @@ class Solver(ABC):
             If the behaviour of the net is undefined in a reachable marking.
         """
         start = time.perf_counter()
-        model = require_measures(model)
-        model.net.unfold()
-        model = substitute_constant_averages(expand_mean_delays(model))
+        model = _simplify_measures(model)
+        return self.record(self._solve_simplified(model), model, start)
+
+    def solve_unrecorded(self, model: Model) -> Result:
+        """Solve as :meth:`solve` does, for a caller that keeps only one of many results."""
+        return self._solve_simplified(_simplify_measures(model))
+
+    def record(self, result: Result, model: Model, start: float) -> Result:
+        """Add the provenance to a result, and the time since `start` by ``time.perf_counter``."""
+        return replace(
+            result,
+            seconds=time.perf_counter() - start,
+            provenance=provenance(model, {"method": self.name, **self._recorded_options()}),
+        )
+
+    def _solve_simplified(self, model: Model) -> Result:
         try:
             # Comparisons and maxima can hide a NaN, so it must not arise in the first place.
             with qualify_growth(model.net), np.errstate(invalid="raise"):
@@ -126,12 +139,7 @@ class Solver(ABC):
                 for name, e in result.measures.items()
             }
             result = replace(result, measures=measures)
-        return replace(
-            result,
-            classes=mark_final_markings(model.net, result.classes),
-            seconds=time.perf_counter() - start,
-            provenance=provenance(model, {"method": self.name, **self._recorded_options()}),
-        )
+        return replace(result, classes=mark_final_markings(model.net, result.classes))
 
     def solve_subproblem(self, model: Model) -> Result:
         """Solve on behalf of another solver, which records the time and provenance."""
@@ -149,6 +157,12 @@ class Solver(ABC):
     @abstractmethod
     def _compute(self, model: Model) -> Result:
         """Compute the measures of a model that passes :meth:`check`."""
+
+
+def _simplify_measures(model: Model) -> Model:
+    model = require_measures(model)
+    model.net.unfold()
+    return substitute_constant_averages(expand_mean_delays(model))
 
 
 def unused_option_note(name: str, method: str) -> Note:

@@ -12,8 +12,18 @@ from collections.abc import Mapping, Sequence
 import numpy as np
 
 from spn.core.arrays import Floats, Ints, sum_rows
-from spn.core.compiled import compile_net
-from spn.core.expr.nodes import Node, places_of
+from spn.core.compiled import CompiledNet, compile_net
+from spn.core.compiled.dependency import MAX_TOKENS
+from spn.core.expr.nodes import (
+    COMPARISONS,
+    Binary,
+    BinaryOp,
+    Node,
+    Number,
+    Tokens,
+    children,
+    places_of,
+)
 from spn.core.measure import FiringRate, Reward, TimeAverage
 from spn.core.net import semantics
 from spn.core.net.model import Net, transition_index
@@ -21,7 +31,7 @@ from spn.core.net.semantics import Rules
 from spn.statespace.batch import tabulate
 from spn.statespace.graph import distribution_array, graph_of
 from spn.statespace.packing import Markings, pack_markings
-from spn.statespace.rewards import Rewards, reward_value
+from spn.statespace.rewards import Rewards, Sums, reward_value
 from spn.statespace.search import Search
 from spn.statespace.space import LARGE, Graph, Limits, Rates, StateSpace, compressed
 from spn.statespace.vanishing import Passages, passages
@@ -29,6 +39,7 @@ from spn.statespace.vanishing import Passages, passages
 # Up to this size the whole graph is kept, which also gives the number of vanishing markings.
 MAX_GRAPH_STATES = 3_000
 MAX_INTERPRETED = 1_000  # markings up to which rewards are evaluated in rational arithmetic
+EXACT_OPERATORS = (BinaryOp.ADD, BinaryOp.SUB, BinaryOp.AND, BinaryOp.OR)
 
 
 def explore(net: Net, rewards: Sequence[Reward] = (), limits: Limits | None = None) -> StateSpace:
@@ -65,7 +76,7 @@ def explore(net: Net, rewards: Sequence[Reward] = (), limits: Limits | None = No
             return _chain_of(chain, Rewards(compiled, chain.markings, rates))
         del chain
         full.run()
-    return state_space_of(net, graph_of(full), rewards, limits)
+    return state_space_of(compiled, graph_of(full), limits)
 
 
 def _chain_of(search: Search, rewards: Rewards) -> StateSpace:
@@ -94,10 +105,11 @@ def _chain_of(search: Search, rewards: Rewards) -> StateSpace:
     )
 
 
-def state_space_of(net: Net, graph: Graph, rewards: Sequence[Reward], limits: Limits) -> StateSpace:
+def state_space_of(compiled: CompiledNet, graph: Graph, limits: Limits) -> StateSpace:
     """Eliminate the vanishing markings of a reachability graph."""
+    net = compiled.net
     r = semantics.rules(net)
-    firing = [p for p in dict.fromkeys(rewards) if isinstance(p, FiringRate)]
+    firing = [p for p in compiled.rewards if isinstance(p, FiringRate)]
     values = firing_values(r, graph, firing)
     passing = passages(r, graph, values, limits.memory)
     number = np.cumsum(~graph.vanishing) - 1  # graph index -> index among the tangible states
@@ -114,15 +126,16 @@ def state_space_of(net: Net, graph: Graph, rewards: Sequence[Reward], limits: Li
             strict=True,
         )
     )
-    reward_rates.update(
-        state_rewards(net, markings, [p for p in rewards if not isinstance(p, FiringRate)])
-    )
+    others = [p for p in compiled.rewards if not isinstance(p, FiringRate)]
+    inside = _evaluate_in_states(compiled, markings, others)
     return StateSpace(
         net=net,
         markings=markings,
         initial=initial_distribution(passing, number, len(tangible)),
         rates=_rates(graph, timed, passing, number, len(tangible)),
-        rewards=reward_rates,
+        rewards=Sums(
+            {p: (reward_rates if p in reward_rates else inside, (p,)) for p in compiled.rewards}
+        ),
         dead=dead,
         stuck=stuck,
         arcs=len(timed),
@@ -187,18 +200,33 @@ def state_rewards(
     if any(isinstance(p, FiringRate) for p in rewards):
         raise TypeError("a firing rate is not a state reward")
     packed = markings if isinstance(markings, Markings) else pack_markings(markings)
-    lazy = Rewards(
-        compile_net(net, list(dict.fromkeys(rewards))), packed, np.zeros(len(net.transitions))
-    )
+    return _evaluate_in_states(compile_net(net, list(dict.fromkeys(rewards))), packed, rewards)
+
+
+def _evaluate_in_states(
+    compiled: CompiledNet, markings: Markings, rewards: Sequence[Reward]
+) -> Mapping[Reward, Floats]:
+    lazy = Rewards(compiled, markings, np.zeros(len(compiled.net.transitions)))
     if len(markings) > LARGE:
         return lazy
-    if len(markings) > MAX_INTERPRETED:
-        return dict(lazy)
-    r = semantics.rules(net)
+    is_small = len(markings) <= MAX_INTERPRETED
+    r = semantics.rules(compiled.net)
     return {
-        p: expression_values(r, p.value, markings) if isinstance(p, TimeAverage) else lazy[p]
+        p: expression_values(r, p.value, markings)
+        if is_small and isinstance(p, TimeAverage) and not _only_counts(p.value)
+        else lazy[p]
         for p in rewards
     }
+
+
+def _only_counts(node: Node) -> bool:
+    """Return whether an expression only adds and compares token counts, which floats do exactly."""
+    match node:
+        case Number(value=number):
+            return abs(number) <= MAX_TOKENS and number == int(number)
+        case Binary(op=op) if op in COMPARISONS or op in EXACT_OPERATORS:
+            return all(map(_only_counts, children(node)))
+    return isinstance(node, Tokens)
 
 
 def absorbing(r: Rules, markings: Markings, firings: Ints) -> tuple[Ints, Ints]:

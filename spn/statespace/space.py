@@ -7,11 +7,13 @@ import os
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import field
+from functools import cache
 from pathlib import Path
 
 import numpy as np
 
-from spn.core.arrays import Flags, Floats, Ints, compute_indptr
+from spn import kernels
+from spn.core.arrays import Flags, Floats, Ints
 from spn.core.immutable import immutable
 from spn.core.measure import Reward
 from spn.core.net.model import Net
@@ -29,10 +31,11 @@ __all__ = [
     "compressed",
 ]
 
-LARGE = 100_000  # entries from which scipy builds compressed rows
+LARGE = 100_000  # states from which speed and memory matter more than exact sums
 TINY_SPEED = 1e-250  # a power that has fallen this far is about to be rounded to 0
 SHARE_OF_MEMORY = 0.7
 UNKNOWN_MEMORY = 4e9
+NO_CGROUP_LIMIT = 2**62  # Version 1 writes a number just below 2**63 for "none".
 # By controller ("" is v2): the file with the limit, and the usage that cannot be reclaimed.
 CGROUP_FILES = {
     "": ("memory.max", ("anon", "shmem")),
@@ -149,29 +152,17 @@ class StateSpace:
 
 def compressed(n: int, rows: Ints, columns: Ints, values: Floats) -> Rates:
     """Build rates from triplets, summing duplicates and dropping zeros and the diagonal."""
-    keep = (rows != columns) & (values > 0)
-    if len(rows) > LARGE:
-        return _compressed_large(n, rows[keep], columns[keep], values[keep])
-    unique, inverse = np.unique(
-        rows[keep].astype(np.int64) * n + columns[keep], return_inverse=True
+    rows, columns = (np.ascontiguousarray(ends, dtype=np.int64) for ends in (rows, columns))
+    assert len(rows) == len(columns) == len(values)
+    assert (
+        not len(rows) or 0 <= min(rows.min(), columns.min()) <= max(rows.max(), columns.max()) < n
     )
-    total = np.bincount(inverse, values[keep], len(unique)).astype(np.float64)
-    source, target = (unique // n, unique % n) if n else (unique, unique)
-    indptr = compute_indptr(source, n)
-    return Rates(indptr=indptr.astype(np.int64), columns=target.astype(np.int64), values=total)
-
-
-def _compressed_large(n: int, rows: Ints, columns: Ints, values: Floats) -> Rates:
-    """Build rates in linear time with SciPy."""
-    from scipy.sparse import coo_array
-
-    matrix = coo_array((values, (rows, columns)), shape=(n, n)).tocsr()
-    matrix.sum_duplicates()
-    return Rates(
-        indptr=matrix.indptr.astype(np.int64),
-        columns=matrix.indices.astype(np.int64),
-        values=matrix.data,
-    )
+    indptr = np.zeros(n + 1, dtype=np.int64)
+    targets = np.empty(len(rows), dtype=np.int64)
+    sums = np.empty(len(rows))
+    values = np.ascontiguousarray(values, dtype=np.float64)
+    kernels.compress_rates(rows, columns, values, indptr, targets, sums)
+    return Rates(indptr=indptr, columns=targets[: indptr[-1]], values=sums[: indptr[-1]])
 
 
 def available_memory() -> float:
@@ -183,13 +174,25 @@ def cgroup_memory(
     root: Path = Path("/sys/fs/cgroup"), membership: Path = Path("/proc/self/cgroup")
 ) -> float:
     """Return the bytes left under the tightest cgroup limit (v1 or v2); infinite without one."""
+    remaining = math.inf
+    for limit, statistics, usage_keys in _find_cgroup_limits(root, membership):
+        remaining = min(remaining, limit)
+        with suppress(OSError, ValueError):
+            usage = dict(map(str.split, statistics.read_text(encoding="ascii").splitlines()))
+            remaining = min(remaining, limit - sum(int(usage.get(key, 0)) for key in usage_keys))
+    return max(0, remaining)
+
+
+@cache
+def _find_cgroup_limits(root: Path, membership: Path) -> list[tuple[int, Path, tuple[str, ...]]]:
+    """Return each limit with the file and the keys of its usage. Only the usage keeps changing."""
     try:
         groups = [
             line.split(":", 2) for line in membership.read_text(encoding="utf-8").splitlines()
         ]
     except OSError:
-        return math.inf
-    remaining = math.inf
+        return []
+    limits: list[tuple[int, Path, tuple[str, ...]]] = []
     for _, controller, path in groups:
         if controller not in CGROUP_FILES:
             continue
@@ -197,16 +200,9 @@ def cgroup_memory(
         group = Path(path.lstrip("/"))
         for folder in (root / controller / ancestor for ancestor in (group, *group.parents)):
             with suppress(OSError, ValueError):  # not mounted here, or the limit is "max"
-                limit = int((folder / limit_file).read_bytes())
-                remaining = min(remaining, limit)
-                usage = dict(
-                    line.split()
-                    for line in (folder / "memory.stat").read_text(encoding="ascii").splitlines()
-                )
-                remaining = min(
-                    remaining, limit - sum(int(usage.get(key, 0)) for key in usage_keys)
-                )
-    return max(0, remaining)
+                if (limit := int((folder / limit_file).read_bytes())) < NO_CGROUP_LIMIT:
+                    limits.append((limit, folder / "memory.stat", usage_keys))
+    return limits
 
 
 def _machine_memory() -> float:

@@ -30,6 +30,7 @@ from spn.structural.incidence import incidence
 
 PLENTY = 10**12  # tokens that no ordinary input arc of a real net exhausts
 LONGEST = 2_000  # length of the path suffix that is searched for growth
+FIRST_STEPS = 8  # markings at the start of a path that are searched before all of it
 FULLEST = 50  # number of places examined
 SHOWN = 12  # firings of a sequence that a message lists
 
@@ -101,11 +102,15 @@ def find_growth(r: Rules, history: History) -> None:
         grown = (_list_grown(waypoints[at], waypoints[-1]) for at in _covered_positions(waypoints))
         if all(_reads(r, t, places) for places in grown for t in sources):
             continue
-        path = complete_path(r, waypoints)
-        if _growth_at(r, path) is not None:
-            full_path = complete_path(r, history.path(end, history.count))
-            before = len(full_path.markings) - len(path.markings)
-            raise _unbounded_error(r, _earliest(r, path), path, full_path.firings[:before])
+        is_whole = len(waypoints) < LONGEST
+        # An open queue already grows in its first few steps.
+        beginnings = [waypoints[:FIRST_STEPS]] if is_whole and len(waypoints) > FIRST_STEPS else []
+        for part in (*beginnings, waypoints):
+            path = complete_path(r, part)
+            if _growth_at(r, path) is not None:
+                full_path = path if is_whole else complete_path(r, history.path(end, history.count))
+                before = len(full_path.markings) - len(path.markings)
+                raise _unbounded_error(r, _earliest(r, path), path, full_path.firings[:before])
 
 
 def _growth_at(r: Rules, path: Path) -> Growth | None:

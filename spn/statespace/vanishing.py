@@ -85,6 +85,8 @@ def passages(r: Rules, graph: Graph, values: Floats, memory: float = math.inf) -
 def _leaves_first(graph: Graph) -> Iterator[tuple[list[Ints], Ints]]:
     """Yield (loops, loop-free states) of the vanishing graph in reverse topological layers."""
     states = np.flatnonzero(graph.vanishing)
+    if not len(states):
+        return
     number = np.cumsum(graph.vanishing) - 1
     inner = np.flatnonzero(graph.vanishing[graph.source] & graph.vanishing[graph.target])
     source = number[graph.source[inner]]

@@ -6,6 +6,7 @@ import pytest
 from scipy.special import lambertw
 
 import spn
+from spn.core.net import tagged
 
 
 def queue(rate=0.5, service="exp(rate = 1)", measure="E(#q)", servers=1):
@@ -139,3 +140,40 @@ def test_independent_queues_are_truncated_separately():
     result = spn.solve(parse(queue(measure="E(#q) + E(#r)") + other))
     assert result["x"] == pytest.approx(1.25)
     assert [part["places"] for part in result.details["truncation"]] == [["q"], ["r"]]
+
+
+@pytest.mark.parametrize("agents", [11, 14, 20])
+def test_the_wait_for_one_of_many_servers_follows_erlang_c(agents):
+    model = parse(f"""place waiting, idle = {agents}, busy
+        timed arrive : -> waiting ~ exp(rate = 10)  immediate answer : waiting, idle -> busy
+        timed finish : busy -> idle ~ exp(rate = 1) servers inf
+        measure late = 1 - P(time from arrive to answer <= 0.2)""")
+    blocked = 1.0
+    for k in range(1, agents + 1):
+        blocked = 10 * blocked / (k + 10 * blocked)
+    waits = blocked / (1 - 10 / agents * (1 - blocked))
+    assert spn.solve(model)["late"] == pytest.approx(waits * math.exp(2 - agents / 5), rel=1e-9)
+
+
+@pytest.mark.parametrize(
+    ("finish", "is_ignored"),
+    [
+        ("exp(rate = 1) servers inf", True),
+        ("exp(rate = 1 + #waiting) servers 1", False),
+        ("exp(rate = 1) servers 1 when #waiting > 1", False),
+        (
+            "exp(rate = 1) servers 1  timed aid : ?waiting, busy -> idle ~ exp(rate = 1) servers 2",
+            False,
+        ),
+    ],
+)
+def test_later_arrivals_are_ignored_only_if_no_server_sees_them(finish, is_ignored, monkeypatch):
+    model = parse(f"""place room = 4, waiting, idle = 2, busy
+        timed arrive : room -> waiting ~ exp(rate = 2) servers inf
+        immediate answer : waiting, idle -> busy, room
+        measure soon = P(time from arrive to answer <= 0.5)
+        timed finish : busy -> idle ~ {finish}""")
+    assert tagged.ignores_later_arrivals(model.net, "arrive", "answer") == is_ignored
+    value = spn.solve(model, "ctmc")["soon"]
+    monkeypatch.setattr(tagged, "ignores_later_arrivals", lambda *_: False)
+    assert spn.solve(model, "ctmc")["soon"] == pytest.approx(value, rel=1e-12)

@@ -52,7 +52,8 @@ def tag_token(net: Net, first: str, second: str, held: Node) -> TaggedNet:
     def add_tag_arcs(t: Transition) -> Transition:
         if t.name == first:
             arcs = [*t.arcs, Arc(kind=ArcKind.OUTPUT, place=brought)]
-            if ignores_later_arrivals(net, first):  # Leaving them out saves most of the states.
+            # Leaving out later arrivals saves most of the states.
+            if ignores_later_arrivals(net, first, second):
                 arcs.append(Arc(kind=ArcKind.TEST, place=free))
             return replace(t, arcs=tuple(arcs))
         if t.name == second:
@@ -94,11 +95,37 @@ def tag_token(net: Net, first: str, second: str, held: Node) -> TaggedNet:
     )
 
 
-def ignores_later_arrivals(net: Net, first: str) -> bool:
-    """Return whether the tokens that ``first`` brings cannot affect those that came before them.
+def ignores_later_arrivals(net: Net, first: str, second: str) -> bool:
+    """Return whether the tokens that ``first`` brings cannot delay earlier ones up to ``second``."""
+    return _is_series(net, first) or _is_waiting_line(net, first, second)
 
-    This holds for queues in series, where each other transition looks only at its one input. A
-    transition that takes several tokens at once waits for later ones.
+
+def _is_waiting_line(net: Net, first: str, second: str) -> bool:
+    """Return whether ``first`` affects only ``second``, through a place that it empties one by one.
+
+    While the tagged token is in that place, it makes no difference how many wait behind it. An example
+    is the wait for one of several servers.
+    """
+    source = next(t for t in net.transitions if t.name == first)
+    others = [t for t in net.transitions if t is not source]
+    if net.links or source.resets or getattr(source, "timer", ""):
+        return False
+    touched = {arc.place for arc in source.arcs}
+    if any(places_of(e) & touched for t in others for e in list_expressions(t)):
+        return False
+    shared = [(t, arc) for t in others for arc in t.arcs if arc.place in touched]
+    match [(t, arc) for t, arc in shared if arc.kind is not ArcKind.OUTPUT]:
+        case [(taker, Arc(kind=ArcKind.INPUT) as line)] if taker.name == second:
+            refilled = {arc.place for _, arc in shared if arc.kind is ArcKind.OUTPUT}
+            is_separate = refilled.isdisjoint([line.place, *find_capacities(net)])
+            return is_separate and line.multiplicity == ONE and getattr(taker, "servers", 1) == 1
+    return False
+
+
+def _is_series(net: Net, first: str) -> bool:
+    """Return whether each transition but ``first`` looks only at its one input, as in a tandem.
+
+    A transition that takes several tokens at once waits for later ones.
     """
     if net.links or find_capacities(net):
         return False

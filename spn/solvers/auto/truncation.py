@@ -14,6 +14,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import fields, replace
 from fractions import Fraction
+from itertools import product
 
 from spn.core import budget
 from spn.core.errors import Diagnostic, LimitExceededError, NotApplicableError
@@ -30,14 +31,15 @@ from spn.core.net.model import (
     INPUT,
     OUTPUT,
     Net,
+    cached_by_net,
     find_arc_places,
     immediate_transitions,
     timed_transitions,
 )
 from spn.core.net.tagged import ignores_later_arrivals
 from spn.core.note import Note, NoteKind
-from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result
+from spn.routes.jobs.delays import is_mean
 from spn.solvers.base import Solver
 from spn.solvers.ctmc.solver import TOLERANCE, ChainSolver, CTMCSolver
 from spn.statespace.growth import name_places
@@ -48,6 +50,7 @@ TOO_MANY_STATES = "E0602"
 ACCURACY = 1e-3  # largest relative error of a result
 ROUNDING = 1e-12
 FIRST_LIMIT = 4
+FREE_STATES = 200  # A chain of this size costs little more than the smallest one.
 MAX_LIMIT = 20_000
 MAX_STATES = {CTMCSolver.name: 400_000, "mrp": 10_000}  # a few seconds each
 CHEAP_SHARE = 0.125  # of MAX_STATES; larger chains must be both needed and promising
@@ -106,7 +109,9 @@ def solve(solver: Solver, model: Model, precision: float | None = None) -> Resul
         return solver.solve(model)
     start = time.perf_counter()
     try:
-        result = replace(solver, max_states=min(solver.max_states, SMALL_NET)).solve(model)
+        result = replace(solver, max_states=min(solver.max_states, SMALL_NET)).solve_unrecorded(
+            model
+        )
     except (NotApplicableError, LimitExceededError) as error:
         cause = error.diagnostics[0]
         if cause.code not in (UNBOUNDED, TOO_MANY_STATES):
@@ -121,12 +126,8 @@ def solve(solver: Solver, model: Model, precision: float | None = None) -> Resul
             values["notes"] = (*cause.notes, outcome)
             raise NotApplicableError(kind(**values)) from None
         else:
-            result = solver.solve(model)
-    assert result.provenance is not None
-    options = {**result.provenance.options, "max_states": solver.max_states}
-    return replace(
-        result, seconds=time.perf_counter() - start, provenance=provenance(model, options)
-    )
+            result = solver.solve_unrecorded(model)
+    return solver.record(result, model, start)
 
 
 def _list_open_places(net: Net) -> list[str]:
@@ -134,6 +135,7 @@ def _list_open_places(net: Net) -> list[str]:
     return [p.name for p in net.places if p.name not in bounded]
 
 
+@cached_by_net
 def _find_arrivals(net: Net) -> set[str]:
     """Return the timed transitions that can keep filling open places without drawing on any."""
     places = set(_list_open_places(net))
@@ -184,6 +186,10 @@ def _list_thresholds(model: Model) -> Iterator[float]:
 
 def _is_long_run(model: Model) -> bool:
     return any(not isinstance(a, Horizon | Passage) for a in list_atoms(model.measures))
+
+
+def _is_transient(model: Model) -> bool:
+    return any(isinstance(a, Horizon | Passage) for a in list_atoms(model.measures))
 
 
 def _is_suitable(model: Model) -> bool:
@@ -238,11 +244,14 @@ def _raise_limit(solver: ChainSolver, model: Model, accuracy: float) -> Result |
     places = set(_list_open_places(model.net))
     may_collapse = any(nodes.places_of(t.speed) & places for t in timed_transitions(model.net))
     has_tagged_token = any(
-        isinstance(a, Delay) and not all(ignores_later_arrivals(model.net, t) for t in a.starts)
+        not ignores_later_arrivals(model.net, first, second)
         for a in list_atoms(model.measures)
+        if isinstance(a, Delay) and not is_mean(a)
+        for first, second in product(a.starts, a.ends)
     )
     solver = replace(solver, max_states=min(solver.max_states, MAX_STATES[solver.name]))
-    limit = max(FIRST_LIMIT, 1 + int(min(MAX_LIMIT, max(_list_thresholds(model)))))
+    limit = first_limit = max(FIRST_LIMIT, 1 + int(min(MAX_LIMIT, max(_list_thresholds(model)))))
+    may_skip = isinstance(solver, CTMCSolver) and not (has_tagged_token or _is_transient(model))
     history: list[Result] = []
     accepted = None
     failure = UNSETTLED
@@ -251,11 +260,16 @@ def _raise_limit(solver: ChainSolver, model: Model, accuracy: float) -> Result |
         while limit <= MAX_LIMIT:
             previous_work = work
             available = budget.remaining_work()
-            result = solver.solve(_truncate(model, limit))
+            result = solver.solve_unrecorded(_truncate(model, limit))
             work = max(1.0, available - budget.remaining_work())
             if not result.converged:
                 break
             states = result.details["states"]
+            if may_skip:
+                may_skip = False
+                if (larger := _skip_small_limits(limit, states, len(places))) > limit:
+                    limit = larger
+                    continue
             growth = states / history[-1].details["states"] if history else 2
             if growth == 1:
                 return UNSETTLED  # The net is bounded after all.
@@ -266,7 +280,8 @@ def _raise_limit(solver: ChainSolver, model: Model, accuracy: float) -> Result |
             next_states = states * growth
             if has_tagged_token:  # It can be at any position in the queue.
                 next_states *= limit
-            error = _estimate_relative_error(history)
+            # The first two limits are too low to be trusted, even if they agree.
+            error = _estimate_relative_error(history) if limit >= 4 * first_limit else math.inf
             accepted = _build_result(model, history, limit, error) if error <= accuracy else None
             if error <= min(accuracy, solver.tolerance) and not may_collapse:
                 break
@@ -285,6 +300,17 @@ def _raise_limit(solver: ChainSolver, model: Model, accuracy: float) -> Result |
                 break
             limit *= 2
     return accepted or failure
+
+
+def _skip_small_limits(limit: int, states: int, places: int) -> int:
+    """Return the limit with which to start, given the states at the first one.
+
+    Setting up a tiny chain takes longer than solving it, so each limit that is left out saves time.
+    """
+    larger = limit
+    while states * (2 * larger / limit) ** places <= FREE_STATES:
+        larger *= 2
+    return larger if larger > 2 * limit else limit
 
 
 def _is_saturated(net: Net, result: Result, limit: int) -> bool:
@@ -318,12 +344,12 @@ def _sum_later_changes(values: Sequence[float]) -> float:
 
 
 def _extrapolate(history: Sequence[Result], name: str) -> tuple[float, float]:
-    """Return the value of a measure and its truncation error, from at least three limits."""
+    """Return the value of a measure and its truncation error, from at least two limits."""
     values = [r[name] for r in history]
     noise = sum(r.measures[name].error or TOLERANCE * abs(r[name]) for r in history[-2:])
     if abs(values[-1] - values[-2]) <= noise < math.inf:
         return values[-1], 0.0
-    remainder = _sum_later_changes(values)
+    remainder = _sum_later_changes(values) if len(values) > 2 else math.inf
     if len(values) > 3:
         # With a power-law tail, the sums of the series (Aitken's method) settle much sooner.
         change = abs(values[-1] + remainder - values[-2] - _sum_later_changes(values[:-1]))
@@ -334,7 +360,7 @@ def _extrapolate(history: Sequence[Result], name: str) -> tuple[float, float]:
 
 def _estimate_relative_error(history: Sequence[Result]) -> float:
     """Return the largest relative truncation error of the measures and the mean population."""
-    if len(history) < 3 or not _is_boundary_fading(history):
+    if len(history) < 2 or not _is_boundary_fading(history):
         return math.inf
     worst = ROUNDING
     for name in history[-1].measures.keys() - {BOUNDARY}:

@@ -49,11 +49,12 @@ def state_space(net: Net, requested: Sequence[Reward], limits: Limits) -> Explor
         explore_graph(skeleton(net), limits)
         limits = replace(limits, bounded=True)
     firing = {p: _completions(expansion, p) for p in requested if isinstance(p, FiringRate)}
-    space = explore(expansion.net, list(chain.from_iterable(firing.values())), limits)
-    own = space.markings.first(len(net.places))
+    counted = list(chain.from_iterable(firing.values()))
     others = [p for p in requested if not isinstance(p, FiringRate)]
+    space = explore(expansion.net, counted if expansion.phases else [*counted, *others], limits)
+    own = space.markings.first(len(net.places))
     # Enabling and speeds do not depend on the distributions.
-    inside = state_rewards(skeleton(net) if expansion.phases else net, own, others)
+    inside = state_rewards(skeleton(net), own, others) if expansion.phases else space.rewards
     rewards = Sums(
         {p: (space.rewards, parts) for p, parts in firing.items()}
         | {p: (inside, (p,)) for p in others}

@@ -226,6 +226,7 @@ class _Solution:
     def __init__(self, model: Model, options: CTMCSolver) -> None:
         self.model = model
         self.options = options
+        self.limits = options.limits()
         requested = list_rewards(model.measures, model.net)
         special = queries.special_queries(model)
         self.long_run = tuple(p for p in requested if not isinstance(p, Special))
@@ -235,13 +236,20 @@ class _Solution:
         self.solvers: list[str] = []
         self.rewards: Mapping[Reward, Floats] = {}
         self.values: dict[Reward, float] = {}
-        if self.long_run or not special or any(not isinstance(q, Passage | Delay) for q in special):
+        if self.long_run or not special or any(not isinstance(q, Passage) for q in special):
             self._solve_chain(special)
         for condition, passages in queries.group_by_condition(special).items():
             self._passages(condition, passages)
         for about in queries.group_by_endpoints(special):
+            assert self.first is not None and self.steady_state is not None
             token_delay.solve_delays(
-                about, model.net, self.others, options.limits(), options.tolerance
+                about,
+                model.net,
+                self.first.space,
+                self.steady_state,
+                self.others,
+                self.limits,
+                options.tolerance,
             )
             self.solvers.append("first passage")
         self.values.update(self.others.values)
@@ -257,7 +265,7 @@ class _Solution:
         rewards = explored.rewards
         timed = [q for q in special if isinstance(q, Horizon)]
         queries.solve_transient(timed, net, space, rewards, self.others)
-        if self.long_run or steady or not special:
+        if self.long_run or steady or not special or any(isinstance(q, Delay) for q in special):
             self.steady_state = self._solve_steady_state(explored)
             queries.quantiles(steady, rewards, self.steady_state.pi, self.others)
             self.solvers.append(self.steady_state.method)
@@ -299,7 +307,7 @@ class _Solution:
         self.solvers.append("first passage")
 
     def _explore(self, net: Net, requested: Sequence[Reward]) -> Explored:
-        return state_space(net, requested, self.options.limits())
+        return state_space(net, requested, self.limits)
 
     def value(self, m: Measure) -> float:
         return value(m.body, self.model.net, self.values)

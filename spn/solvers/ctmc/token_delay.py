@@ -8,6 +8,7 @@ arcs therefore gives the initial distribution.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 
 import numpy as np
 
@@ -22,7 +23,7 @@ from spn.core.net.tagged import TaggedNet, tag_token
 from spn.routes.jobs.delays import find_path, is_mean
 from spn.routes.jobs.token_path import RoundPath
 from spn.solvers.ctmc.queries import QueryResults
-from spn.solvers.markov import long_run
+from spn.solvers.markov import LongRun
 from spn.solvers.markov.passage import Passage
 from spn.statespace import Limits, StateSpace, explore
 from spn.statespace.space import compressed
@@ -56,26 +57,31 @@ def _explain_immediate_start(delay: Delay) -> Diagnostic:
 
 
 def solve_delays(
-    queries: Sequence[Delay], net: Net, results: QueryResults, limits: Limits, tolerance: float
+    queries: Sequence[Delay],
+    net: Net,
+    untagged: StateSpace,
+    steady_state: LongRun,
+    results: QueryResults,
+    limits: Limits,
+    tolerance: float,
 ) -> None:
     """Evaluate delay probabilities and quantiles for one pair of transitions.
 
-    The values are stored in `results`. The caller must have checked that tokens pass from the
-    first transition to the second in FIFO order.
+    `untagged` is the chain of the net, and `steady_state` its solution. The values are stored in
+    `results`. The caller must have checked that tokens pass from the first transition to the second
+    in FIFO order.
     """
     (first,) = queries[0].starts
     (second,) = queries[0].ends
     path = find_path(net, queries[0])
     assert path is not None
     tagged = tag_token(net, first, second, path.held)
-    untagged = explore(expand(net).net, [], limits)
-    steady_state = long_run(untagged.rates, untagged.initial, tolerance)
+    limits = replace(limits, bounded=True)  # The tag does not add to the tokens of `untagged`.
     space = explore(expand(make_absorbing(tagged.net, tagged.over)).net, [], limits)
     chain, has_arrivals = _passage(space, tagged, untagged, steady_state.pi, tolerance)
     # Even on a path for one job, a second can start in the same instant if the first takes no time.
     if any(t.name == first for t in immediate_transitions(net)) and chain.within(0.0) > 0:
         raise NotApplicableError(_explain_immediate_start(queries[0]))
-    results.record_accuracy(steady_state.residual, steady_state.converged)
     for q in queries:
         if not has_arrivals:
             results.values[q] = np.nan

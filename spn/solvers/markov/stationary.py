@@ -22,7 +22,7 @@ from spn.core.immutable import immutable
 from spn.solvers.markov.aggregation import BlockSystem, solve_aggregation
 from spn.solvers.markov.balance import aggregate_imbalance, aggregates, imbalance
 from spn.solvers.markov.direct import solve_lu
-from spn.solvers.markov.gth import gth
+from spn.solvers.markov.gth import bandwidth, gth
 from spn.solvers.markov.jumps import (
     JumpChain,
     Solution,
@@ -247,13 +247,17 @@ def _steps(
         yield _requested_step(rates, tolerance, solver, jumps)
         return
     n = rates.n
+
+    def eliminate(reason: str) -> SolverAttempt:
+        reason = f"{_count(n)}, {reason}: eliminated without subtraction"
+        return SolverAttempt(GTH, reason, lambda: _with_rounding_bound(n, gth(rates)))
+
     if n <= DENSE:
-        yield SolverAttempt(
-            GTH,
-            f"{_count(n)}, at most {DENSE}: eliminated without subtraction",
-            lambda: _with_rounding_bound(n, gth(rates)),
-        )
+        yield eliminate(f"at most {DENSE}")
         return
+    # The breadth-first order of a single long queue already has a narrow band.
+    if n <= SPARSE and n * bandwidth(rates) ** 2 <= DENSE**3 / 3:
+        yield eliminate("a narrow band")
     if n <= QUICK:
         yield SolverAttempt(LU, f"{_count(n)}, at most {QUICK:,}", lambda: solve_lu(rates))
     yield from _large_chain_steps(rates, tolerance, jumps)

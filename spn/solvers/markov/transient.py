@@ -17,14 +17,15 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from fractions import Fraction
+from functools import cached_property
 from typing import Any
 
 import numpy as np
 
-from spn import kernels
 from spn.core import budget
-from spn.core.arrays import Floats, Int32s, Ints, sum_tails
+from spn.core.arrays import Floats, sum_tails
 from spn.core.immutable import immutable
+from spn.solvers.markov.products import UniformisedChain
 from spn.solvers.markov.rational_krylov import KrylovError, advance, elimination_order
 from spn.solvers.markov.reduction import EliminationPlan
 from spn.statespace.space import Rates
@@ -114,7 +115,6 @@ class Propagator:
     def __init__(self, rates: Rates) -> None:
         self.rates = rates
         self.q = float(rates.exits().max(initial=0.0)) * 1.01
-        self._moves: tuple[Ints, Int32s, Floats] | None = None
         self._matrix: Any = None
         self._order: EliminationPlan | None = None
         self._declined = 0.0  # the cost of the last step that was cheaper than a factorisation
@@ -181,44 +181,13 @@ class Propagator:
     def _products(self, p: Floats, mean: float) -> tuple[Floats, Floats]:
         first, weights = poisson(mean)
         survival = np.concatenate([sum_tails(weights)[1:], [0.0]])  # P(N > first + i)
-        after = np.zeros_like(p)
-        spent = np.zeros_like(p)
-        stay = 1.0 - self.rates.exits() / self.q
-        products = kernels.uniformise(
-            *self._transposed(),
-            stay,
-            p.astype(np.float64),
-            first,
-            weights,
-            survival,
-            STEADY_TOLERANCE,
-            after,
-            spent,
-            budget.spend_kernel_interval,
-        )
-        budget.spend_kernel_remainder(products * (len(p) + len(self.rates.values)))
+        after, spent, _ = self._chain.sum_powers(p, weights, survival, first, cut_tail=True)
         return after, spent / self.q
 
-    def _transposed(self) -> tuple[Ints, Int32s, Floats]:
-        """Return the off-diagonal entries of I + Q / q, grouped by target."""
-        if self._moves is None:
-            r = self.rates
-            n = self.rates.n
-            starts = np.zeros(n + 1, dtype=np.int64)
-            sources = np.empty(len(r.values), dtype=np.int32)
-            moves = np.empty(len(r.values))
-            uniform_rates = np.full(n, self.q)
-            kernels.transpose_jumps(
-                r.starts,
-                r.columns.astype(np.int32, copy=False),
-                r.values,
-                uniform_rates,
-                starts,
-                sources,
-                moves,
-            )
-            self._moves = starts, sources, moves
-        return self._moves
+    @cached_property
+    def _chain(self) -> UniformisedChain:
+        stay = 1.0 - self.rates.exits() / self.q
+        return UniformisedChain(self.rates, self.q, stay, STEADY_TOLERANCE)
 
     def _dense(self) -> Floats:
         if self._matrix is None:

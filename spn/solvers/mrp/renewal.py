@@ -23,20 +23,11 @@ from functools import cached_property
 
 import numpy as np
 
-from spn import kernels
-from spn.core import budget
-from spn.core.arrays import (
-    Flags,
-    Floats,
-    Int32s,
-    Ints,
-    compute_indptr,
-    number_members,
-    split_by_label,
-)
+from spn.core.arrays import Flags, Floats, Ints, compute_indptr, number_members, split_by_label
 from spn.core.distributions.base import Distribution
 from spn.core.errors import AnalysisError, LimitExceededError, SpnError, make_error
 from spn.core.immutable import immutable
+from spn.solvers.markov.products import UniformisedChain
 from spn.solvers.mrp.jump_counts import JumpCounts, counts
 from spn.solvers.mrp.preemptive_repeat import ROUNDING, RepeatingClock
 from spn.solvers.mrp.random_work import Rule, WorkAverage, average_over_work
@@ -285,35 +276,19 @@ class _Subordinated:
         self.cut = max(self.counts.rest, self.counts.later / (self.q * self.clock.mean()))
 
     @cached_property
-    def _transposed(self) -> tuple[Ints, Int32s, Floats]:
-        n = len(self.running)
+    def _chain(self) -> UniformisedChain:
         order = np.lexsort((self.moves.columns, self.moves.rows))
-        indptr = compute_indptr(self.moves.rows, n).astype(np.int64)
-        columns = self.moves.columns[order].astype(np.int32)
-        values = self.moves.values[order]
-        starts = np.zeros(n + 1, dtype=np.int64)
-        sources = np.empty(len(values), dtype=np.int32)
-        moves = np.empty(len(values))
-        kernels.transpose_jumps(indptr, columns, values, np.full(n, self.q), starts, sources, moves)
-        return starts, sources, moves
+        rates = Rates(
+            indptr=compute_indptr(self.moves.rows, len(self.running)),
+            columns=self.moves.columns[order],
+            values=self.moves.values[order],
+        )
+        return UniformisedChain(rates, self.q, self.stay, STEADY_TOLERANCE)
 
     def _by_kernel(self, x: Floats, ends: Floats, work: Floats) -> None:
-        size = float(np.abs(x).sum())
-        if size > 0:
+        if x.any():
             exactly, beyond = self._weights(x)
-            done = kernels.uniformise(
-                *self._transposed,
-                self.stay,
-                x.copy(),
-                0,
-                exactly,
-                beyond,
-                STEADY_TOLERANCE * size,
-                ends,
-                work,
-                budget.spend_kernel_interval,
-            )
-            budget.spend_kernel_remainder(done * (len(x) + len(self._transposed[1])))
+            ends[:], work[:], done = self._chain.sum_powers(x, exactly, beyond)
             if done >= len(exactly) - 1:
                 self._cut_off()
 

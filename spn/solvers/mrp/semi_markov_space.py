@@ -13,6 +13,7 @@ from dataclasses import replace
 import numpy as np
 
 from spn.core.arrays import Floats, Ints
+from spn.core.compiled import compile_net
 from spn.core.distributions.exponential import Exponential
 from spn.core.errors import AnalysisError, NotApplicableError, make_error
 from spn.core.expr.nodes import as_node, constant
@@ -175,7 +176,9 @@ class _ProcessBuilder:
             races.append(race)
         changed = replace(graph, weight=weight)
         return SemiMarkov(
-            space=state_space_of(self.plain, changed, requested, self.limits),
+            space=state_space_of(
+                compile_net(self.plain, list(dict.fromkeys(requested))), changed, self.limits
+            ),
             races=tuple(races),
             error=error,
         )

@@ -164,6 +164,8 @@ def test_short_memory_takes_sweeps_then_the_power_method(monkeypatch: pytest.Mon
 def test_failed_method_falls_back_to_the_next() -> None:
     """Sparse LU loses the weights of the groups of a stiff chain, and says so."""
     rates, _ = failing_workers(40, 1e-9, 1e-7)
+    number = np.random.default_rng(0).permutation(rates.n)  # so that there is no narrow band
+    rates = compressed(rates.n, number[rates.sources()], number[rates.columns], rates.values)
     solution = stationary(rates)
     assert solution.converged and solution.method == "sparse GTH"
     assert [t.split(":")[0] for t in solution.tried] == ["sparse LU", "sparse GTH"]

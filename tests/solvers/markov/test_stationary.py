@@ -279,3 +279,25 @@ def test_workers_that_compute_send_and_fail(fail, repair):
         assert solution.converged
         assert np.abs(solution.pi - expected).sum() < 1e-12
         np.testing.assert_allclose(solution.pi, expected, rtol=1e-6)
+
+
+@pytest.mark.parametrize("load", [0.5, 0.999, 2.0])
+def test_a_long_queue_is_eliminated_in_its_band(load):
+    n = 5000
+    arcs = [arc for k in range(n - 1) for arc in ((k, k + 1, load), (k + 1, k, 1.0))]
+    solution = stationary(triplets(n, *arcs))
+    expected = min(load, 1 / load) ** np.arange(n)[:: 1 if load < 1 else -1]
+    assert solution.method == "GTH"
+    assert solution.pi == pytest.approx(expected / expected.sum(), rel=1e-11, abs=1e-300)
+
+
+def test_triplets_are_sorted_and_summed():
+    rng = np.random.default_rng(1)
+    rows, columns = rng.integers(30, size=(2, 2000))
+    values = rng.integers(3, size=2000).astype(float)
+    expected = np.zeros((30, 30))
+    np.add.at(expected, (rows, columns), values)
+    np.fill_diagonal(expected, 0)
+    rates = compressed(30, rows, columns, values)
+    assert np.array_equal([rates.sources(), rates.columns], np.nonzero(expected))
+    assert np.array_equal(rates.values, expected[expected > 0])
