@@ -10,8 +10,8 @@ from typer import Argument
 
 from spn.cli.codes import Code
 from spn.cli.command import AnalysisCommand, MaxStates, Method, flag, option
-from spn.cli.inputs import model_file, parse_assignments, parse_values
-from spn.cli.terminal import echo, print_blocks, status
+from spn.cli.inputs import INTEGERS, model_file, parse_assignments, parse_span, parse_values
+from spn.cli.terminal import echo, print_blocks, print_note, status
 from spn.core import budget
 from spn.core.display import ResultBlock
 from spn.core.errors import ModelError, make_error
@@ -33,11 +33,13 @@ class Compare(AnalysisCommand):
       intervals        confidence=C  uncertainty=N (bootstrap replicates)
       resources        n_jobs=N
 
+    With -O best, a range such as --over age=100h..1000h is searched for the best value.
     With --require, the exit code is 1 if nothing meets the conditions.
 
     Examples:
       spn compare desk.spn --over agents=1..12 --require "wait <= 2 min"
       spn compare desk.spn --crossing "tickets=5/h..26/h" --require "wait <= 2 min"
+      spn compare parts.spn --over age=100h..1000h --measure cost -O best=min
       spn compare sgd/async_ps.spn sgd/ring.spn --over workers=1..16 -o scaling.svg
       spn compare sgd/ssp.spn sgd/async_ps.spn sgd/k_async.spn --staleness -o staleness.svg
       spn compare sgd/ssp.spn sgd/async_ps.spn --over bound=0..3 -O x=staleness_p99 -o trade.svg
@@ -85,15 +87,14 @@ class Compare(AnalysisCommand):
 
         if self.method not in ("auto", "simulate") and "uncertainty" not in options:
             self.reject(f"with --method {self.method}", "seed", "precision")
+        varied = parse_assignments(self.over, "E0904")
+        if search := _take_search(varied, has_aim="best" in options):
+            options["search"] = search
         # As text, a number that lacks its unit is an error.
-        grid = {
-            name: list(map(str, parse_values(text)))
-            for name, text in parse_assignments(self.over, "E0904").items()
-        }
+        grid = {name: list(map(str, parse_values(text))) for name, text in varied.items()}
         if self.crossing:
             ((name, text),) = parse_assignments([self.crossing], "E0904").items()
-            ends = [end.strip() for end in text.split("..")]
-            if len(ends) != 2 or not all(ends):
+            if not (ends := parse_span(text)):
                 raise make_error(
                     ModelError, "E0904", f"expected name=low..high, got {self.crossing!r}"
                 )
@@ -102,9 +103,8 @@ class Compare(AnalysisCommand):
             options["require"] = self.require
         paths = [model_file(file) for file in self.files]
         # A varied parameter replaces one from --params, but conflicts with -p.
-        replaced = {*grid, *options.get("crossing", ())[:1]} - parse_assignments(
-            self.parameter
-        ).keys()
+        searched = (options[key][0] for key in ("crossing", "search") if key in options)
+        replaced = {*grid, *searched} - parse_assignments(self.parameter).keys()
         params = {n: v for n, v in self.overrides(*paths).items() if n not in replaced}
         # Workers read a file again for each point, which a pipe does not allow.
         sources = [
@@ -144,12 +144,49 @@ class Compare(AnalysisCommand):
                 models = [replace(m, name=n) for n, m in first_models(points).items()]
             remaining = (block for block in table.blocks(self.verbose) if block not in shown)
             code = self.present(table, models, _to_json(table), remaining)
+        if "best" in options and not options.keys() & {"search", "crossing"}:
+            _advise_search(table, varied)
         return _judge_requirements(table) if "require" in options and table.complete else code
+
+
+def _take_search(varied: dict[str, str], *, has_aim: bool) -> tuple[str, str, str] | None:
+    """Remove a continuous range from the values of --over, and return its parameter and ends."""
+    spans = [
+        (name, *ends)
+        for name, text in varied.items()
+        if not INTEGERS.fullmatch(text) and (ends := parse_span(text))
+    ]
+    if not spans:
+        return None
+    name = spans[-1][0]
+    if len(spans) > 1:
+        message = f"only one range can be searched, but {spans[0][0]} and {name} both have one"
+        help = f"list the values of one of them, as in {name}={spans[-1][1]},{spans[-1][2]}"
+        raise make_error(ModelError, "E0904", message, help=help)
+    if not has_aim:
+        help = (
+            "add -O best=min or -O best=max to search it for the best value, use --crossing to "
+            "find where --require stops holding, or list the values with commas"
+        )
+        raise make_error(ModelError, "E0904", f"{varied[name]} is a continuous range", help=help)
+    del varied[name]
+    return spans[0]
+
+
+def _advise_search(table: ResultTable, varied: dict[str, str]) -> None:
+    """Point out that a range of integers has skipped values which its parameter can take."""
+    for name, text in varied.items():
+        if (ends := parse_span(text)) and any(isinstance(x, float) for x in table[name]):
+            print_note(
+                f"only whole values of {name} were tried; to search between them, write "
+                f"{name}={ends[0]}.0..{ends[1]}.0"
+            )
 
 
 def _judge_requirements(table: ResultTable) -> Code:
     """Return the exit code of a search for requirements, which may leave some points undecided."""
-    if table.details.get("crossings") or any(row.meets for row in table):
+    is_found = table.details.get("crossings") or table.details.get("optima")
+    if is_found or any(row.meets for row in table):
         return Code.FAILED if any(row.error for row in table) else Code.OK
     return Code.NEGATIVE if all(row.meets is False for row in table) else Code.FAILED
 

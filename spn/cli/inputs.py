@@ -26,6 +26,7 @@ from spn.core.resources import folder
 from spn.core.shell import join_command
 
 MAX_POINTS = 100_000
+INTEGERS = re.compile(r"([+-]?\d+)(?:\s*\.\.\s*([+-]?\d+))?")  # one, or a range
 _NUMBER = r"((?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d{1,2})?)"
 
 
@@ -151,7 +152,7 @@ def parse_values(text: str) -> list[int | str]:
     """Parse the values of a parameter: ``1..16``, ``1,2,4`` or ``1 Gbit/s,10 Gbit/s``."""
     values: list[int | str] = []
     for part in parse_names(text):
-        if match := re.fullmatch(r"([+-]?\d+)(?:\s*\.\.\s*([+-]?\d+))?", part):
+        if match := INTEGERS.fullmatch(part):
             first = int(match[1])
             last = int(match[2] or match[1])
             if last < first:
@@ -168,6 +169,13 @@ def parse_values(text: str) -> list[int | str]:
             message = f"with {part}, there are more than {MAX_POINTS:,} values"
             raise make_error(ModelError, "E0904", message, help="list fewer, as in 1,10,100")
     return list(dict.fromkeys(values))
+
+
+def parse_span(text: str) -> tuple[str, str] | None:
+    """Return the ends of a single range such as ``100h..1000h``, or None for any other text."""
+    ends = [end.strip() for end in text.split("..")]
+    is_span = len(ends) == 2 and all(ends) and len(parse_names(text)) == 1 and "..." not in text
+    return (ends[0], ends[1]) if is_span else None
 
 
 def parse_duration(text: str, *, allow_zero: bool = False) -> float:

@@ -18,14 +18,9 @@ from spn.core.keywords import convert_mapping, list_names
 from spn.core.model import Model
 from spn.core.result_table import MODEL, REQUIREMENTS, ResultTable, Row
 from spn.experiments import derived
-from spn.experiments.crossover import (
-    COMPARISONS,
-    SCAN_POINTS,
-    add_crossovers,
-    add_thresholds,
-    scan_values,
-)
+from spn.experiments.crossover import add_crossovers, add_thresholds
 from spn.experiments.leaders import add_leaders
+from spn.experiments.optimum import add_optima
 from spn.experiments.ranking import add_best, select_best
 from spn.experiments.requirements import FIRST_FIRINGS, RequirementCheck, parse_requirement
 from spn.experiments.runner import (
@@ -36,6 +31,7 @@ from spn.experiments.runner import (
     mark_out_of_time,
     run,
 )
+from spn.experiments.search import COMPARISONS, SCAN_POINTS, scan_values
 from spn.experiments.sizing import add_answer
 from spn.experiments.staleness import add_staleness, fill_discarded
 from spn.experiments.sweep import (
@@ -61,6 +57,7 @@ class Analyses:
     require: tuple[str, ...] = ()
     difference: bool = False
     crossing: tuple[str, Setting, Setting] | None = None
+    search: tuple[str, Setting, Setting] | None = None
     best: str | None = None
     indifference: float | None = None
     prices: Mapping[str, float] | None = None
@@ -75,10 +72,11 @@ class Analyses:
         given = {f.name: options.pop(f.name) for f in fields(cls) if f.name in options}
         if given.get("prices") is not None:
             given["prices"] = dict(given["prices"])  # A Series has no truth value.
-        if crossing := given.get("crossing"):
-            is_triple = isinstance(crossing, tuple | list) and len(crossing) == 3
-            example = 'a parameter and two values, such as ("load", "1/s", "9/s")'
-            require(is_triple, "crossing", example, crossing)
+        for keyword in ("crossing", "search"):
+            if span := given.get(keyword):
+                is_triple = isinstance(span, tuple | list) and len(span) == 3
+                example = 'a parameter and two values, such as ("load", "1/s", "9/s")'
+                require(is_triple, keyword, example, span)
         texts = given.get("require")
         lines = [] if texts is None else [" ".join(text.split()) for text in list_names(texts)]
         has_target = lines or {"precision", "absolute"} & {*options}
@@ -86,12 +84,17 @@ class Analyses:
         given["require"] = tuple(dict.fromkeys(lines))
         return cls(**given)
 
+    @property
+    def span(self) -> tuple[str, Setting, Setting] | None:
+        """The parameter whose range is searched, and the ends of that range."""
+        return self.crossing or self.search
+
     def add_scan(self, models: Models, grid: Grid, params: Params) -> Grid:
-        """Return the grid with the values at which the search for a crossing begins, if any."""
-        if not self.crossing:
+        """Return the grid with the values at which a search begins, if there is one."""
+        if not self.span:
             return grid
-        name, *ends = self.crossing
-        require(name not in grid, "the crossing parameter", "absent from the grid", name)
+        name, *ends = self.span
+        require(name not in grid, "the parameter of a search", "absent from the grid", name)
         return {name: scan_values(grid_points(models, {name: ends}, params)[0], name), **grid}
 
     def check(self, points: list[Point], context: Context) -> None:
@@ -103,8 +106,13 @@ class Analyses:
         require(self.staleness in (None, True, False), "staleness", "true or false", self.staleness)
         if self.uncertainty is not None:
             check_replicates(len(points), self.uncertainty)
-        if self.crossing or self.difference:
-            require(not self.x, "x", "left out for a crossing or a difference", self.x)
+        if self.span or self.difference:
+            require(not self.x, "x", "left out for a search or a difference", self.x)
+        if self.search:
+            require(bool(self.best), "best", "max or min in a search", self.best)
+            allowed = "left out in a search for the best value"
+            require(not self.crossing, "crossing", allowed, self.crossing)
+            require(self.indifference is None, "indifference", allowed, self.indifference)
         if self.crossing and not self.require and n_models == 1:
             message = "a crossing needs two models, or a requirement"
             help = 'to find the value at which a limit is reached, add --require "wait <= 2 min"'
@@ -220,9 +228,9 @@ class _Question:
             n_points=len(points),
             ranked=measure if self.is_ranked else "",
         )
-        if self.analyses.crossing:
+        if self.analyses.span:
             check = replace(check, n_points=len(points) * math.ceil(COMPARISONS / SCAN_POINTS))
-            if isinstance(points[0].coordinates[self.analyses.crossing[0]], float):
+            if isinstance(points[0].coordinates[self.analyses.span[0]], float):
                 # The search ends among several points that cannot be decided, so their runs are short.
                 check = replace(check, max_firings=FIRST_FIRINGS)
         return [replace(point, solve=check) for point in points]
@@ -241,6 +249,8 @@ class _Question:
             return table
         if self.analyses.crossing:
             return add_thresholds(table, points, self.analyses.crossing[0], method, context)
+        if self.analyses.search:
+            return add_optima(table, points, self.analyses.search[0], method, context, sign)
         if self.is_priced:
             cost = "derived cost" if "derived cost" in table.measures else "cost"
             answered = add_answer(replace(table, measure=cost), self.sizes, [-1])
@@ -271,11 +281,10 @@ def run_comparison(
     describe_call = partial(
         format_call, "compare", models, grid, method, dict(options, measure=measure, params=params)
     )
-    grid = convert_mapping(grid)
     params = convert_mapping(params)
     analyses = Analyses.take_from(options)
     with Context.from_options(method, options).session() as context:
-        grid = analyses.add_scan(models, grid, params)
+        grid = analyses.add_scan(models, convert_mapping(grid), params)
         points, caveats = grid_points(models, grid, params, is_shared=not analyses.x)
         analyses.check(points, context)
         loaded = first_models(points)
@@ -290,13 +299,17 @@ def run_comparison(
         unused = describe_unused(points)
         checked = question.add_checks(points, measure)
         descriptions = (*training.describe_layers(loaded), *_describe_routes(loaded))
-        # A point at its limit would use all the time, of which the search for an edge needs most.
-        with budget.share(SCAN_SHARE if analyses.require and analyses.crossing else 1):
+        # The scan could use all the time, of which the search after it needs most.
+        with budget.share(
+            SCAN_SHARE if analyses.span and (analyses.require or analyses.search) else 1
+        ):
             table = derive(run(checked, method, context))
         try:
             # After an interruption, the missing points could overturn any conclusion.
             if analyses.require:
                 table = extend_in_time(table, question.answer, checked, method, context, sign)
+            elif analyses.search and not table.interrupted:
+                table = extend_in_time(table, add_optima, points, over, method, context, sign)
             elif not table.interrupted:
                 if analyses.crossing:
                     table = extend_in_time(table, add_crossovers, points, over, method, context)

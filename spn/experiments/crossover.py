@@ -10,53 +10,37 @@ points are missed, unless they enclose the point at which a requirement is neare
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cache, partial
 from itertools import combinations, pairwise
 
-import numpy as np
+lazy from scipy.optimize import brentq
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, RunInterruptedError, SpnError, make_error, require
-from spn.core.formatting import number, with_unit
+from spn.core.errors import AnalysisError, RunInterruptedError, SpnError, make_error
+from spn.core.formatting import with_unit
 from spn.core.note import Note
-from spn.core.result_table import MODEL, Coordinates, ResultTable, Row
+from spn.core.result_table import MODEL, ResultTable, Row
 from spn.experiments.paired import significant_difference
-from spn.experiments.requirements import find_least_margin, read_margin
-from spn.experiments.runner import Context, Point, run
+from spn.experiments.runner import Context, Point
+from spn.experiments.search import (
+    BISECTIONS,
+    COMPARISONS,
+    describe_fixed,
+    format_value,
+    halve,
+    read_certain_margin,
+    run_step,
+    search_window,
+)
 from spn.experiments.sizing import describe_nearest, name_requirements
-from spn.lang.overrides import Params
 from spn.solvers import Solver
 
-SCAN_POINTS = 17
-GEOMETRIC_RATIO = 100  # wider ranges are scanned in equal ratios
-BISECTIONS = 5  # for each end of a bracket
-COMPARISONS = SCAN_POINTS + 3 * BISECTIONS
 # Relative half-widths of the bracket of an exact root. A truncated queue needs one of the wider.
 RESOLUTIONS = (1e-7, 1e-5, 1e-4, 1e-3)
-EDGE_DIGITS = 4
 EDGE_ROUNDING = 1e-4  # A narrower interval, relative to its value, does not reach these digits.
-
-
-def scan_values(ends: Sequence[Point], name: str) -> list[float]:
-    """Return the values to scan, given the points at both ends of the range."""
-    parameters = [p for end in ends[:2] for p in end.load().parameters if p.name == name]
-    values = [float(p.value) for p in parameters]
-    require(
-        len(values) == 2 and values[0] < values[1],
-        f"the range of {name}",
-        "numeric and increasing",
-        values,
-    )
-    low, high = values
-    if 0 < GEOMETRIC_RATIO * low <= high:
-        values = np.geomspace(low, high, SCAN_POINTS).tolist()
-    else:
-        values = np.linspace(low, high, SCAN_POINTS).tolist()
-    return sorted({round(x) for x in values}) if parameters[0].kind == "count" else values
 
 
 @dataclass
@@ -77,8 +61,6 @@ class _Bracket:
         return value
 
     def narrow(self, *, exact: bool) -> None:
-        from scipy.optimize import brentq
-
         if isinstance(self.low, int):
             while self.high - self.low > 1 and self.probe((self.low + self.high) // 2):
                 pass
@@ -95,7 +77,7 @@ class _Bracket:
             certain = end
             uncertain = centre
             for _ in range(BISECTIONS):
-                x = _halve(certain, uncertain)
+                x = halve(certain, uncertain)
                 if self.low < x < self.high:
                     certain, uncertain = (x, uncertain) if self.probe(x) else (certain, x)
         if self.root is not None:
@@ -111,7 +93,7 @@ def add_crossovers(
     crossings = []
 
     def solve_at(pair: Sequence[Point], x: float) -> float:
-        step = _run_at(pair, {over: x}, solver, context)
+        step = run_step([point.with_params({over: x}) for point in pair], solver, context)
         if not step.converged:
             errors = [row.error.diagnostics[0].message for row in step if row.error]
             raise make_error(AnalysisError, "E0906", "; ".join(errors or step.warnings()))
@@ -121,7 +103,7 @@ def add_crossovers(
         names = fixed[MODEL], other[MODEL]
         if fixed | {MODEL: names[1]} != other:
             continue
-        where = _describe_fixed(table, fixed)
+        where = describe_fixed(table, fixed)
         scan = [
             (pair[0].coordinates[over], gap)
             for pair in zip(first, second, strict=True)
@@ -169,17 +151,17 @@ def add_thresholds(
         if x not in solved:
             # A point at the limit would use all the time that it gets.
             with budget.share(1 / BISECTIONS):
-                solved[x] = _run_at([point], {over: x}, solver, context)[0]
-        return _read_certain_margin(solved[x])
+                solved[x] = run_step([point.with_params({over: x})], solver, context)[0]
+        return read_certain_margin(solved[x])
 
     for fixed, rows in table.along(over):
         name = fixed[MODEL] if MODEL in table.varying else "The model"
-        subject = name + _describe_fixed(table, fixed)
+        subject = name + describe_fixed(table, fixed)
         solved = {row[over]: row for row in rows}
         margin_at = partial(solve_at, point_of[id(rows[0])], solved)
-        scan = [(row[over], margin) for row in rows if (margin := _read_certain_margin(row))]
+        scan = [(row[over], margin) for row in rows if (margin := read_certain_margin(row))]
         with suppress(budget.TimeLimitError):
-            scan = _search_window(scan, margin_at)
+            scan = search_window(scan, margin_at)
         brackets = _list_brackets(scan, margin_at)
         # Points without a steady state are always simulated, and say nothing about the others.
         meeting = [row for row in rows if row.meets] or rows
@@ -212,39 +194,6 @@ def add_thresholds(
     return table.annotate(crossings=crossings)
 
 
-def _search_window(
-    scan: Sequence[tuple[float, float]], margin_at: Callable[[float], float]
-) -> list[tuple[float, float]]:
-    """If all points of a scan agree, add points around the one that comes nearest to differing.
-
-    The timeouts that give 99 % of the best goodput may all lie between two points of the scan.
-    """
-    points = list(scan)
-    for _ in range(BISECTIONS):
-        if len({margin > 0 for _, margin in points}) != 1:
-            break
-        k = min(range(len(points)), key=lambda k: abs(points[k][1]))
-        if k in (0, len(points) - 1):
-            break
-        tried = {x for x, _ in points}
-        middles = {_halve(points[k][0], points[other][0]) for other in (k - 1, k + 1)} - tried
-        points = sorted([*points, *((x, margin_at(x)) for x in middles if margin_at(x))])
-    return points
-
-
-def _halve(first: float, second: float) -> float:
-    return (first + second) // 2 if isinstance(first, int) else (first + second) / 2
-
-
-def _read_certain_margin(row: Row) -> float:
-    """Return the least margin of the requirements, or 0 if it is not known whether they hold."""
-    if row.meets is None:
-        return 0.0
-    # Root finding needs finite values, whose sign agrees with the verdict even at a tie.
-    size = min(1.0, max(abs(read_margin(find_least_margin(row))), sys.float_info.min))
-    return size if row.meets else -size
-
-
 def _describe_scan(table: ResultTable, rows: Sequence[Row], over: str) -> str:
     """Describe a scan in which all decided points have the same verdict."""
     goal = name_requirements(table)
@@ -269,9 +218,9 @@ def _describe_range(
     meeting = [x for x, row in solved.items() if row.meets]
     ends = [_format_ends(table, bracket, over)[bracket.rising] for bracket in brackets]
     if not brackets[0].rising:
-        ends.insert(0, f"{_format_value(table, min(meeting), over)} (the lowest)")
+        ends.insert(0, f"{format_value(table, min(meeting), over)} (the lowest)")
     if brackets[-1].rising:
-        ends.append(f"{_format_value(table, max(meeting), over)} (the highest)")
+        ends.append(f"{format_value(table, max(meeting), over)} (the highest)")
     spans = (f"from {low} up to {high}" for low, high in zip(ends[::2], ends[1::2], strict=True))
     undecided = (x for x, row in solved.items() if row.meets is None)
     is_decided = all(any(b.low < x < b.high for b in brackets) for x in undecided)
@@ -296,25 +245,7 @@ def _format_ends(table: ResultTable, bracket: _Bracket, over: str) -> list[str]:
     ends = [bracket.low, bracket.high]
     if bracket.root and bracket.high - bracket.low <= EDGE_ROUNDING * abs(bracket.root):
         ends = [bracket.root] * 2
-    return [_format_value(table, x, over) for x in ends]
-
-
-def _format_value(table: ResultTable, value: float, over: str) -> str:
-    unit, factor = table.unit(over)
-    return with_unit(number(value / factor, EDGE_DIGITS), unit)
-
-
-def _run_at(
-    points: Sequence[Point], values: Params, solver: str | Solver, context: Context
-) -> ResultTable:
-    step = run([point.with_params(values) for point in points], solver, context)
-    if step.interrupted:
-        raise KeyboardInterrupt
-    return step
-
-
-def _describe_fixed(table: ResultTable, fixed: Coordinates) -> str:
-    return "".join(f" with {table.label({n: v})}" for n, v in fixed.items() if n != MODEL)
+    return [format_value(table, x, over) for x in ends]
 
 
 def _list_brackets(

@@ -42,7 +42,7 @@ def leaders(rows: Sequence[Row], measure: str, sign: int, n_rankings: int = 1) -
     ]
 
 
-def _is_estimated(row: Row, measure: str) -> bool:
+def is_estimated(row: Row, measure: str) -> bool:
     """Return whether a row has a value; one with an infinite error would tie with any other."""
     if row.result is None:
         return False
@@ -81,7 +81,7 @@ def add_leaders(table: ResultTable, over: str, sign: int, models: Sequence[Model
     found = []
     for point, rows in table.along(MODEL):
         best = []
-        if sum(_is_estimated(row, table.measure) for row in rows) == n_models:
+        if sum(is_estimated(row, table.measure) for row in rows) == n_models:
             best = leaders(rows, table.measure, sign, len(table.rows) // n_models)
         found.append({"parameters": point, "models": [row.coordinates[MODEL] for row in best]})
     is_speed = sign > 0 and all(_is_speed(model, table.measure) for model in models)

@@ -97,7 +97,8 @@ def _join(names: list[str], conjunction: str) -> str:
     return join_words(names, conjunction)
 
 
-def _format_measure(table: ResultTable, row: Row, name: str) -> str:
+def format_measure(table: ResultTable, row: Row, name: str) -> str:
+    """Format an estimate for a sentence, in the unit that the table uses."""
     estimate = row.measures[name].in_unit_of(table.measures[name])
     return str(replace(estimate, digits=DIGITS, error=estimate.error or None))
 
@@ -125,7 +126,7 @@ def describe_nearest(table: ResultTable) -> str:
     ]
     nearest.sort(key=lambda row: -read_margin(find_least_margin(row)))
     name = find_least_margin(nearest[0])["measure"]
-    value = f"`{name}` is {_format_measure(table, nearest[0], name)}" if name else ""
+    value = f"`{name}` is {format_measure(table, nearest[0], name)}" if name else ""
     if len(table) == 1:
         return ": ".join(filter(None, (opening, value))) + "."
     sentence = f"{opening}. The nearest is {_name_points(table, nearest[:1])}"
@@ -256,7 +257,7 @@ def _describe_best(table: ResultTable, goal: str, signs: Sequence[int]) -> str:
             return f"{_introduce(len(meeting), goal)}, none has a value of `{table.measure}`."
         part = f"{EXTREMES[sign]} for {_name_points(table, best)}"
         if len(best) == 1:
-            part += f" ({_format_measure(table, best[0], table.measure)})"
+            part += f" ({format_measure(table, best[0], table.measure)})"
         parts.append(part)
     return f"{_introduce(len(meeting), goal)}, `{table.measure}` is {', and '.join(parts)}."
 

@@ -26,6 +26,7 @@ Kind = Literal[
     "measured",
     "cells",
     "rings",
+    "range",
 ]
 
 
@@ -64,8 +65,8 @@ class Series:
         "curve", "step", "points", "band" (from ``low`` to
         ``high``), "ideal" (dashed reference line), "limit" (such a line with its name on it),
         "bars" (``x`` holds category indices),
-        "cumulative" (a distribution function), "cells" (positions on a map, with ``labels``) or
-        "rings" (around points of other series).
+        "cumulative" (a distribution function), "cells" (positions on a map, with ``labels``),
+        "rings" (around points of other series) or "range" (a thick line between two points).
     colour : int, optional
         Index into the palette; by default the position in the chart.
     unstable : tuple of float

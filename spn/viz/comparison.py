@@ -24,6 +24,7 @@ MEETS_COLOUR = 2
 ANSWER_COLOUR = 4
 # A curve that reaches further than this multiple of a limit would hide it on a linear axis.
 MAX_LINEAR_REACH = 12
+MIN_VISIBLE = 0.01  # of an axis; a narrower range is hidden by its marker
 
 
 def list_maps(table: ResultTable) -> list[Chart]:
@@ -175,6 +176,32 @@ def mark_line_chart(table: ResultTable, chart: Chart, x: str, y: str) -> Chart:
             Series(name=name, x=(edge,), y=(height,), kind="measured", colour=ANSWER_COLOUR)
         )
     return replace(chart, y=_focus(table, chart.y, rows, y), series=(*curves, *series))
+
+
+def mark_optima(table: ResultTable, chart: Chart, x: str, y: str) -> Chart:
+    """Add the best values that a search has found, and the ranges that may be as good."""
+    optima = [o for o in table.details.get("optima", ()) if o["over"] == x and y in o["measures"]]
+    if not optima:
+        return chart
+    unit, factor = table.unit(x)
+    at = tuple(optimum["at"] / factor for optimum in optima)
+    heights = tuple(optimum["measures"][y] / table.measures[y].unit_factor for optimum in optima)
+    name = "best" if optima[1:] else f"best: {x} = {with_unit(number(at[0], 4), unit)}"
+    marks = [Series(name=name, x=at, y=heights, kind="measured", colour=ANSWER_COLOUR)]
+    extent = np.ptp(chart.series[0].x)
+    for optimum, height in zip(optima, heights, strict=True):
+        for low, high in optimum["ranges"] if y == table.measure else ():
+            if (high - low) / factor > MIN_VISIBLE * (
+                optimum["at"] / factor if chart.x.log else extent
+            ):
+                name = "" if marks[1:] else "may be as good"
+                ends = low / factor, high / factor
+                marks.append(
+                    Series(
+                        name=name, x=ends, y=(height, height), kind="range", colour=ANSWER_COLOUR
+                    )
+                )
+    return replace(chart, series=(*chart.series, *marks))
 
 
 def _focus(table: ResultTable, axis: Axis, rows: Sequence[Row], y: str) -> Axis:

@@ -48,6 +48,7 @@ from spn.viz.comparison import (
     list_staleness_charts,
     mark_bar_chart,
     mark_line_chart,
+    mark_optima,
 )
 from spn.viz.diagram.draw import choose_format
 
@@ -383,7 +384,7 @@ def _line_chart(table: ResultTable, x: str, y: str, measured: Measurements) -> C
         ),
         series=tuple(series),
     )
-    return mark_line_chart(table, chart, x, y)
+    return mark_optima(table, mark_line_chart(table, chart, x, y), x, y)
 
 
 def _is_unstable(row: Row) -> bool:

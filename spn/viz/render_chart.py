@@ -344,8 +344,10 @@ def _series(axes: Axes, s: Series, i: int, pattern: int) -> None:
             )
         case "step" | "cumulative":
             axes.step(s.x, s.y, where="post", color=colour, linestyle=style, label=name)
-        case "curve":
-            axes.plot(s.x, s.y, color=colour, linestyle=style, label=name)
+        case "curve" | "range":
+            thick: dict[str, Any] = {"linewidth": 9, "alpha": 0.35, "solid_capstyle": "butt"}
+            look = thick if s.kind == "range" else {"linestyle": style}
+            axes.plot(s.x, s.y, color=colour, label=name, **look)
         case "points":
             axes.plot(s.x, s.y, "o", color=colour, markersize=3, label=name)
         case "rings":

@@ -33,6 +33,7 @@ PRINTED_BY = {
     "experiments/crossover": "compare",
     "experiments/leaders": "compare",
     "experiments/sizing": "compare",
+    "experiments/optimum": "compare",
     "experiments/sensitivity": "sensitivity",
     "experiments/stationary": "states",
     "io": "export",

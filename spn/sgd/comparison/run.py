@@ -73,6 +73,10 @@ def compare(
         the conditions start or stop holding.
     best : {"max", "min"}
         Name the best of all rows.
+    search : (str, value, value)
+        A parameter and a range in which to find its `best` value, such as ``("age", "100 h",
+        "1000 h")``. For each model and point of the grid, ``details["optima"]`` has that value ``at``,
+        the ``value`` of the measure there, and the ``ranges`` that cannot be told from it.
     indifference : float
         Keep simulating until `best` is right with probability ``confidence``, provided that it
         leads by this much, in base units. Requires ``horizon``.
@@ -97,7 +101,8 @@ def compare(
     -------
     ResultTable
         ``summary`` states the conclusions, and ``details`` holds ``saturation``, ``crossings``,
-        ``leaders``, ``best``, ``guarantees`` with their ``footnotes``, ``bounds`` and ``dominance``.
+        ``leaders``, ``best``, ``optima``, ``guarantees`` with their ``footnotes``, ``bounds`` and
+        ``dominance``.
         A rate over the declared size or, without one, over ``workers``, ``nodes``, ``gpus``,
         ``servers`` or ``processors`` also gets the column ``efficiency``.
 
