@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Annotated, Any
 
 from spn.cli.codes import Code
@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
 MAX_PLACES = 6  # that are printed by default
 SEARCH_SHARE = 0.1  # of the time limit; there are up to seven searches, besides linear programs
+SUMMARY_SECONDS = 0.25  # of nominal work on siphons, unless the user asks for them or sets a limit
 
 
 @dataclass(kw_only=True)
@@ -44,7 +45,7 @@ class ShowStructure(ModelCommand):
 
     def run(self) -> int:
         from spn.structural.analysis import structure
-        from spn.structural.liveness import decide_commoner
+        from spn.structural.liveness import decide_commoner, inapplicable
         from spn.structural.summary_format import heading, sections
 
         if self.json:
@@ -62,7 +63,10 @@ class ShowStructure(ModelCommand):
             if self.verbose:
                 commoner = analysis.commoner
             else:
-                commoner = decide_commoner(analysis.net, analysis.limits)
+                limits = replace(analysis.limits, seconds=limit.get("seconds", SUMMARY_SECONDS))
+                commoner = decide_commoner(analysis.net, limits)
+                if commoner.holds is None and not inapplicable(analysis.net) and not limit:
+                    commoner = replace(commoner, why=f"{commoner.why}; --verbose searches longer")
         print_blocks(
             [
                 heading(analysis, commoner),

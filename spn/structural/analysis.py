@@ -15,6 +15,7 @@ from spn.core.net.model import Net, name_initial_tokens
 from spn.core.table import Align, Column, Table
 from spn.structural import semiflows as search
 from spn.structural.algebra import StepBudget, StepLimitError, kernel, row_reduce
+from spn.structural.bounds import bounds as quick_bounds
 from spn.structural.bounds import place_bounds
 from spn.structural.classes import classes, obstacles, restrictions
 from spn.structural.conflicts import ConflictSet, conflict_sets
@@ -224,7 +225,11 @@ def structure(model: Net | HasNet, *, most: int = 2_000, seconds: float = 5.0) -
     limits = search.Limits(most=most, seconds=seconds)
     p_flows = _place_flows(matrix, limits)
     t_flows = _transition_flows(matrix, limits)
-    bounds = place_bounds(net)
+    behaviour = _behaviour(net, matrix, p_flows, t_flows)
+    # In a consistent net, a sum of tokens that never rises is constant. The semiflows then give the
+    # same bounds as the linear programs.
+    is_settled = behaviour["consistent"] and quick_bounds(net).complete
+    bounds = place_bounds(net, best=not is_settled)
     return Structure(
         net=net,
         rank=_rank(matrix, seconds),
@@ -232,7 +237,7 @@ def structure(model: Net | HasNet, *, most: int = 2_000, seconds: float = 5.0) -
         t_flows=t_flows,
         invariants=_invariants(net, p_flows),
         bounds={p.name: b for p, b in zip(net.places, bounds, strict=True)},
-        **_behaviour(net, matrix),
+        **behaviour,
         classes=classes(net),
         conflicts=conflict_sets(net),
         confusions=tuple(confusions(net)),
@@ -349,7 +354,9 @@ def _invariants(net: Net, flows: Flows) -> tuple[Invariant, ...]:
     )
 
 
-def _behaviour(net: Net, matrix: Incidence) -> dict[str, bool | None]:
+def _behaviour(
+    net: Net, matrix: Incidence, p_flows: Flows, t_flows: Flows
+) -> dict[str, bool | None]:
     """Decide boundedness, conservativeness, consistency and repetitiveness by certificates."""
     columns = [c.changes for c in matrix.columns]
     rows = matrix.by_place()
@@ -359,34 +366,24 @@ def _behaviour(net: Net, matrix: Incidence) -> dict[str, bool | None]:
     # These can stop the firings that would fill a place.
     is_limited = not {"inhibitor arcs", "guards", "capacities"}.isdisjoint(obstacles(net))
 
-    def verdict(yes: object, no: object) -> bool | None:
-        if yes is not None:
+    def decide(of_places: bool, rising: int, *, may_refute: bool) -> bool | None:
+        own, other = ((columns, n), (rows, m)) if of_places else ((rows, m), (columns, n))
+        # Semiflows that cover all nodes add up to a certificate, without a linear program.
+        semiflows = (p_flows if of_places else t_flows).minimal
+        if len({name for y in semiflows for name in y}) == own[1]:
             return True
-        if no is not None and not varies:
+        if positive_certificate(*own, rising=rising) is not None:
+            return True
+        side = 1 if of_places else -1
+        if may_refute and alternative_certificate(*other, rising=side, signed=not rising):
             return False
         return None
 
     return {
-        "bounded": verdict(
-            positive_certificate(columns, n, rising=-1),
-            None if is_limited else alternative_certificate(rows, m, rising=1, signed=False),
-        ),
-        "conservative": verdict(
-            positive_certificate(columns, n),
-            alternative_certificate(rows, m, rising=1, signed=True),
-        ),
-        "consistent": None
-        if varies
-        else verdict(
-            positive_certificate(rows, m),
-            alternative_certificate(columns, n, rising=-1, signed=True),
-        ),
-        "repetitive": None
-        if varies
-        else verdict(
-            positive_certificate(rows, m, rising=1),
-            alternative_certificate(columns, n, rising=-1, signed=False),
-        ),
+        "bounded": decide(True, -1, may_refute=not (varies or is_limited)),
+        "conservative": decide(True, 0, may_refute=not varies),
+        "consistent": None if varies else decide(False, 0, may_refute=True),
+        "repetitive": None if varies else decide(False, 1, may_refute=True),
     }
 
 
