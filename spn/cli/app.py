@@ -5,8 +5,9 @@ from __future__ import annotations
 import inspect
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from pkgutil import resolve_name
-from typing import Annotated, Any, get_type_hints
+from typing import Annotated, Any, get_args, get_type_hints
 
 import typer
 from typer.core import TyperCommand, TyperGroup
@@ -92,7 +93,7 @@ class _StrictCommand(TyperCommand):
                 and key in OPTION_TYPES
             ):
                 ctx.fail(f"No such option: {name}. Use -O {key}=VALUE.")
-        values, _, order = self.make_parser(ctx).parse_args(args=list(args))
+        values, extra, order = self.make_parser(ctx).parse_args(args=list(args))
         typed = ctx.meta["typed"] = {}
         for parameter in order:
             if parameter.param_type_name == "option":
@@ -105,7 +106,41 @@ class _StrictCommand(TyperCommand):
                 ):
                     ctx.fail(f"{name} must not be empty")
                 typed[parameter.name] = name
+        # Typer converts values with pydantic, whose import takes a quarter of a small solution. It is
+        # needed only for help, and to say what is wrong with a command line.
+        with suppress(ValueError, typer.BadParameter):
+            if not extra and all(values.get(p.name) for p in self.params if p.required):
+                ctx.params = self._convert(values)
+                return []
         return super().parse_args(ctx, args)
+
+    def _convert(self, values: dict[str, Any]) -> dict[str, Any]:
+        """Convert the values that were given, or raise ValueError to leave that to Typer."""
+        assert self.callback is not None
+        declared = inspect.signature(self.callback).parameters
+        converted = {}
+        for name, value in values.items():
+            if name not in declared:
+                raise ValueError(name)
+            if value is not None:
+                converted[name] = _convert_value(value, *get_args(declared[name].annotation))
+        return converted
+
+
+def _convert_value(value: Any, kind: Any, declaration: Any) -> Any:
+    """Convert a text, flag or count, or raise ValueError if it is anything else or is invalid."""
+    if isinstance(value, list | tuple):
+        if kind in (list[str], list[str] | None) and not declaration.parser:
+            return list(value) or None
+    elif declaration.parser:
+        return declaration.parser(value)
+    elif kind in (bool, str, str | None):
+        return value
+    elif kind in (int, int | None) and re.fullmatch("[0-9]+", value):
+        number = int(value)
+        if number >= (declaration.min or 0) and declaration.max is None:
+            return number
+    raise ValueError(value)
 
 
 def _print_version(requested: bool) -> None:
@@ -133,7 +168,11 @@ def build_app(argv: Sequence[str]) -> typer.Typer:
         epilog=EXIT_CODES,
         add_completion=False,
         rich_markup_mode=None,
-        context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
+        context_settings={
+            "help_option_names": ["-h", "--help"],
+            "max_content_width": 100,
+            "default_map": {"help": False},  # Typer would validate its own None with pydantic.
+        },
     )
     for name, (location, summary) in COMMANDS.items():
         if name in argv[:2]:

@@ -166,9 +166,10 @@ def _take_search(varied: dict[str, str], *, has_aim: bool) -> tuple[str, str, st
     if not has_aim:
         help = (
             "add -O best=min or -O best=max to search it for the best value, use --crossing to "
-            "find where --require stops holding, or list the values with commas"
+            "find where --require stops holding, or give the values with commas"
         )
-        raise make_error(ModelError, "E0904", f"{varied[name]} is a continuous range", help=help)
+        message = f"{varied[name]} is not a range of integers, so its values cannot be listed"
+        raise make_error(ModelError, "E0904", message, help=help)
     del varied[name]
     return spans[0]
 

@@ -14,12 +14,13 @@ from spn.core.errors import Diagnostic, require
 from spn.core.model import Model
 from spn.core.note import Note
 from spn.core.result import NOT_CONVERGED, Estimate, Result
+from spn.core.special import student
 from spn.routes.jobs.delays import bound_delays
 from spn.simulation.common_random_numbers import PairedEstimation, check_time_averages
 from spn.simulation.control import Control
 from spn.simulation.estimators.base import PRECISION
 from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, RULE_OF_THREE
-from spn.simulation.estimators.intervals import interval, student
+from spn.simulation.estimators.intervals import interval
 from spn.simulation.options import SimulationOptions, check_options, check_types
 from spn.solvers import Simulation, Solver
 

@@ -12,12 +12,11 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from fractions import Fraction
 
-import numpy as np
-
 from spn.core import budget
 from spn.core.expr.nodes import ONE
 from spn.core.expr.nodes import constant as constant_value
 from spn.core.graphs import is_strongly_connected
+from spn.core.grouping import group_pairs
 from spn.core.net.model import INPUT, OUTPUT, ArcKind, Net, Timed, cached_by_net, place_index
 from spn.structural.incidence import constant
 
@@ -78,31 +77,27 @@ def count_steps_across(net: Net) -> int:
     A step is an initially marked place on the way, so a ring of n workers that wait for their
     neighbours needs n, and a net with a barrier only a few. The net need not be a marked graph.
     """
-    from scipy.sparse import csr_array
-    from scipy.sparse.csgraph import dijkstra
-
     index = place_index(net)
-    size = len(net.places) + len(net.transitions)
-    lengths: dict[tuple[int, int], float] = {}
+    lengths: dict[tuple[int, int], int] = {}  # in half steps
     for i, t in enumerate(net.transitions, len(net.places)):
         for arc in t.arcs:
             place = net.places[p := index[arc.place]]
-            # A length of 0 would count as a missing arc.
             if arc.kind is ArcKind.OUTPUT:
-                lengths[i, p] = 1e-9
+                lengths[i, p] = 0
             else:
-                lengths[p, i] = 1e-9 + min(place.initial, 1)
+                lengths[p, i] = 2 * min(place.initial, 1)
             if place.capacity is not None:  # Room passes in the other direction.
-                lengths.setdefault((p, i) if arc.kind is ArcKind.OUTPUT else (i, p), 0.5)
+                lengths.setdefault((p, i) if arc.kind is ArcKind.OUTPUT else (i, p), 1)
     if not lengths:
         return 0
-    # Before SciPy 1.15, dijkstra rejects 64-bit indices.
-    sources, targets = np.array(list(lengths), dtype=np.int32).T
-    weights = np.fromiter(lengths.values(), dtype=np.float64)
-    graph = csr_array((weights, (sources, targets)), shape=(size, size))
-    starts = np.linspace(len(net.places), size - 1, 5).astype(np.intp)
-    trips = np.add(dijkstra(graph, indices=starts), dijkstra(graph.T, indices=starts))
-    return round(float(np.nan_to_num(trips[:, len(net.places) :], posinf=0).max()))
+    forward = group_pairs((a, (b, length)) for (a, b), length in lengths.items())
+    backward = group_pairs((b, (a, length)) for (a, b), length in lengths.items())
+    longest = 0
+    for start in {len(net.places) + k * (len(net.transitions) - 1) // 4 for k in range(5)}:
+        there, back = (dict(_token_distances(graph, start)) for graph in (forward, backward))
+        others = (there.keys() & back.keys()) - {start}
+        longest = max([longest, *(there[i] + back[i] for i in others if i >= len(net.places))])
+    return (longest + 1) // 2
 
 
 def is_live_marked_graph(net: Net) -> bool:
@@ -206,14 +201,16 @@ def has_path(graph: Precedence, source: str, target: str, tokens: int) -> bool:
     return False
 
 
-def _token_distances(graph: Precedence, source: str) -> Iterator[tuple[str, int]]:
+def _token_distances[T: (str, int)](
+    graph: Mapping[T, list[tuple[T, int]]], source: T
+) -> Iterator[tuple[T, int]]:
     """Yield the fewest tokens on a non-empty path to each transition, in ascending order."""
-    heap = sorted((k, 0, u) for u, k in graph[source])
+    heap = sorted((k, 0, u) for u, k in graph.get(source, ()))
     seen = set()
     while heap:
         distance, length, name = heapq.heappop(heap)
         if name not in seen:
             seen.add(name)
             yield name, distance
-            for u, k in graph[name]:
+            for u, k in graph.get(name, ()):
                 heapq.heappush(heap, (distance + k, length + 1, u))

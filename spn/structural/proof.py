@@ -22,13 +22,15 @@ from fractions import Fraction
 from itertools import product as combinations
 
 from spn.core import budget
+from spn.core.errors import SpnError
 from spn.core.expr.evaluate import fold
 from spn.core.expr.linear import add_forms, linear_form, scale_form
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Unary, UnaryOp, places_of
 from spn.core.expr.text import name
 from spn.core.grouping import index_items, sum_pairs
 from spn.core.immutable import immutable
-from spn.core.net.model import Net, cached_by_net, place_index
+from spn.core.net.bounded_search import visit_markings
+from spn.core.net.model import Marking, Net, cached_by_net, place_index
 from spn.structural.algebra import product
 from spn.structural.bounds import Bounds, bounds
 from spn.structural.incidence import Incidence, Vector, incidence
@@ -38,6 +40,7 @@ from spn.structural.marked_graph import precedence_graph
 MAX_SYSTEMS = 64
 MAX_TERMS = 12  # shown of an invariant
 MAX_MARKED_GRAPH = 100  # places up to which its invariants are listed
+MAX_SAMPLED = 30  # transitions of a net in which a counterexample is sought first
 MAX_SIZE = 4_000  # places; of a larger net, only those nearest to the condition are used
 
 
@@ -88,7 +91,7 @@ def _prove(net: Net, condition: Node) -> str | None:
     proof: dict[str, None] = {}
     for system in systems:
         budget.spend(10 * len(matrix.places))
-        reasons = _refute(matrix, token_bounds, system)
+        reasons = _refute(net, matrix, token_bounds, system)
         if reasons is None:
             return None
         proof.update(dict.fromkeys(reasons))
@@ -130,7 +133,7 @@ def is_conserved(matrix: Incidence, weights: Mapping[str, Fraction]) -> bool:
 # --- certificates ---------------------------------------------------------------------------------
 
 
-def _refute(matrix: Incidence, token_bounds: Bounds, system: System) -> list[str] | None:
+def _refute(net: Net, matrix: Incidence, token_bounds: Bounds, system: System) -> list[str] | None:
     """Describe the invariants that contradict a system, or return None."""
     limits = {
         i: token_bounds.most[p] for i, p in enumerate(matrix.places) if p in token_bounds.most
@@ -152,6 +155,8 @@ def _refute(matrix: Incidence, token_bounds: Bounds, system: System) -> list[str
             if (reasons := _verify(matrix, limits, system, bounded, guess)) is not None:
                 return reasons
             break
+    if n == len(net.places) and any(_satisfies(m, system) for m in _sample_markings(net)):
+        return None  # A counterexample saves that import too.
     size = k + n + len(bounded)  # lambda, u, beta
     cost: dict[int, float] = {i: -float(a.total) for i, a in enumerate(system)}
     cost |= {k + p: float(m) for p, m in enumerate(matrix.initial)}
@@ -171,6 +176,21 @@ def _refute(matrix: Incidence, token_bounds: Bounds, system: System) -> list[str
         if reasons is not None:
             return reasons
     return None
+
+
+@cached_by_net
+def _sample_markings(net: Net) -> list[Marking]:
+    """Return some reachable markings, if the net is small enough for that to be quick."""
+    markings: list[Marking] = []
+    if len(net.transitions) <= MAX_SAMPLED:
+        # The markings before an invalid one are still reachable.
+        with budget.uncounted(), suppress(SpnError):
+            markings.extend(marking for marking, _, _ in visit_markings(net))
+    return markings
+
+
+def _satisfies(marking: Marking, system: System) -> bool:
+    return all(sum(w * marking[p] for p, w in a.weights.items()) >= a.total for a in system)
 
 
 def _refute_directly(matrix: Incidence, token_bounds: Bounds, a: AtLeast) -> list[str] | None:

@@ -48,11 +48,11 @@ def test_every_command_explains_itself_with_examples(command: str, spn: Run) -> 
     assert f"spn {command}" in done.out.partition("Examples:")[2]
 
 
-def test_help_imports_nothing_heavy() -> None:
-    code = """if True:
+def list_imported(*arguments: str) -> str:
+    code = f"""if True:
         import sys
         from spn.cli.main import main
-        main(["--help"])
+        assert main({list(arguments)}) == 0
         print(sorted(sys.modules), file=sys.stderr)
     """
     done = subprocess.run(
@@ -62,8 +62,27 @@ def test_help_imports_nothing_heavy() -> None:
         check=True,
         env={**os.environ, "PYTHONPATH": str(ROOT)},
     )
+    return done.stderr
+
+
+def test_help_imports_nothing_heavy() -> None:
+    imported = list_imported("--help")
     heavy = ("numpy", "scipy", "matplotlib", "lark", "graphviz", "rich")
-    assert not [m for m in heavy if f"'{m}'" in done.stderr]
+    assert not [m for m in heavy if f"'{m}'" in imported]
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "solve basics/mm1k.spn",
+        "simulate basics/request_queue.spn --seed 1 --precision 10% -O n_jobs=1",
+        "solve basics/age_replacement.spn --seed 1 --precision 10% -O n_jobs=1",
+        "structure basics/mm1k.spn",
+    ],
+)
+def test_small_models_need_no_slow_imports(command: str) -> None:
+    imported = list_imported(*command.split())
+    assert not [m for m in ("scipy", "pydantic", "matplotlib") if f"'{m}'" in imported]
 
 
 def test_the_version_is_that_of_the_package(spn: Run) -> None:

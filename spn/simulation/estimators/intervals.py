@@ -40,6 +40,7 @@ from spn.core.measure import (
     ratio,
 )
 from spn.core.net.model import Net
+from spn.core.special import f_tail, student
 
 # The thresholds in this module are judgements, apart from the 5 that defines MSER-5.
 # Differences below these relative sizes are rounding errors, since a double has 16 digits and long
@@ -329,13 +330,6 @@ def combine_variances(
     )
 
 
-def student(confidence: float, freedom: float) -> float:
-    """Return the two-sided Student-t quantile."""
-    from scipy.special import stdtrit
-
-    return float(stdtrit(freedom, 0.5 + confidence / 2))
-
-
 def longer_side(quantile: float, skewness: float) -> float:
     """Widen a quantile to cover the longer side of a skewed interval.
 
@@ -425,8 +419,6 @@ def _differs(series: Floats, cut: int) -> bool:
 
 def disagreement(streams: Sequence[Floats]) -> float:
     """Return the p-value of a one-way ANOVA between runs, Bonferroni-corrected over rewards."""
-    from scipy.special import fdtrc
-
     n_runs = len(streams)
     n_rows = len(streams[0])
     if n_runs < 2 or n_rows < 2:
@@ -442,7 +434,8 @@ def disagreement(streams: Sequence[Floats]) -> float:
         return 1.0
     with np.errstate(divide="ignore"):
         ratio = between[varying] / within[varying]
-    return float(min(1.0, varying.sum() * np.min(fdtrc(n_runs - 1, n_runs * (n_rows - 1), ratio))))
+    least = f_tail(float(ratio.max()), n_runs - 1, n_runs * (n_rows - 1))
+    return float(min(1.0, varying.sum() * least))
 
 
 def stack_rates(runs: Sequence[Floats]) -> Floats:

@@ -38,7 +38,8 @@ from spn.core.expr.nodes import (
 )
 from spn.core.immutable import immutable
 from spn.core.measure import Measure, evaluate_measure
-from spn.simulation.estimators.intervals import Interval, student
+from spn.core.special import binomial_cdf, student
+from spn.simulation.estimators.intervals import Interval
 from spn.simulation.options import SimulationOptions
 
 SLACK = 1e-12  # rounding tolerance of a distribution function
@@ -132,9 +133,7 @@ def ranks(n: int, level: float, confidence: float) -> tuple[int, int, int]:
     Ranks 0 and n + 1 mean that the interval is unbounded on that side. Each side misses the
     quantile with probability at most (1 - confidence) / 2.
     """
-    from scipy.special import bdtr
-
-    below = bdtr(np.arange(n + 1), n, level)  # P(B <= k)
+    below = binomial_cdf(n, level)  # P(B <= k)
     tail = (1 - confidence) / 2
     low = int(np.searchsorted(below, tail, side="right"))
     high = int(np.searchsorted(below, 1 - tail, side="left")) + 1

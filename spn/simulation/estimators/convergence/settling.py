@@ -15,8 +15,9 @@ from collections.abc import Iterator, Mapping, Sequence
 import numpy as np
 
 from spn.core.arrays import Floats
+from spn.core.special import student
 from spn.simulation.estimators.convergence.facts import RUN_LONGER, Problem, Severity
-from spn.simulation.estimators.intervals import ROUNDING, Function, regroup, student
+from spn.simulation.estimators.intervals import ROUNDING, Function, regroup
 from spn.simulation.record import FinalState
 from spn.simulation.streams import Stream
 
