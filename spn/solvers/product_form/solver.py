@@ -41,7 +41,7 @@ from spn.core.measure import (
     value,
 )
 from spn.core.model import Model
-from spn.core.net.model import Timed
+from spn.core.net.model import Timed, immediate_transitions
 from spn.core.result import Estimate, Result
 from spn.solvers.base import Solver
 from spn.solvers.ctmc.queries import ROUNDING, propagate_error
@@ -131,13 +131,22 @@ def _check_network(model: Model, network: Network) -> list[Diagnostic]:
 
 
 def _check_measure(m: Measure, model: Model, expressions: Expressions) -> Iterator[Diagnostic]:
+    pools = expressions.network.pools
     for p in measure_rewards(m.body, model.net):
         try:
             match p:
                 case TimeAverage(value=v):
-                    expressions.check(v)
-                case FiringRate(value=v):
-                    expressions.check(v, given=True)
+                    expressions.check(pools.translate(v))
+                case FiringRate(transition=t, value=v):
+                    # An immediate transition may fire before or after a waiting job has taken a server.
+                    read = places_of(v)
+                    if (read if t in pools.ends else read & pools.contents.keys()) and any(
+                        u.name == t for u in immediate_transitions(model.net)
+                    ):
+                        raise JointDistributionError(
+                            f"the marking in which {t} fires depends on when servers are taken"
+                        )
+                    expressions.check(pools.translate(v), given=True)
                 case RunningClocks() | LinkRate():
                     pass
                 case _:
@@ -158,7 +167,7 @@ def _check_measure(m: Measure, model: Model, expressions: Expressions) -> Iterat
 
 def evaluate_measures(model: Model, network: Network) -> tuple[dict[str, Estimate], float]:
     """Return the measures and the relative error in the conservation of tokens."""
-    solution = _Solution(model, network)
+    solution = _Solution(network)
     residual = solution.residual()
     # Terms are computed from logarithms up to log(n!), whose rounding errors become relative ones.
     accuracy = residual + ROUNDING * (1 + float(solution.constants.factorials[-1]))
@@ -350,12 +359,12 @@ def is_tokens(e: Node) -> bool:
 class _Solution:
     """The normalising constants of a network and the measures derived from them."""
 
-    def __init__(self, model: Model, network: Network) -> None:
+    def __init__(self, network: Network) -> None:
         self.network = network
         self.merged = _MergedChains(network)
         self.expressions = Expressions(network)
         self.constants = self.merged.convolution()
-        self.transitions = {t.name: t for t in model.net.transitions}
+        self.transitions = {t.name: t for t in network.pools.net.transitions}
         self.hops = {h.transition: h for chain in network.chains for h in chain.hops}
 
     def residual(self) -> float:
@@ -371,12 +380,15 @@ class _Solution:
 
     def summands(self, p: Reward) -> list[float]:
         """Return terms whose sum is the long-run average of a reward. They may cancel."""
+        pools = self.network.pools
         match p:
             case TimeAverage(value=v):
-                return self._average(v, None)
+                return self._average(pools.translate(v), None)
+            case FiringRate(transition=t, value=v) if t in pools.ends:
+                return [x for end in pools.ends[t] for x in self.summands(FiringRate(end, v))]
             case FiringRate(transition=t, value=v):
                 rate = self.throughput(t)
-                return [rate * x for x in self._average(v, t)] if rate else []
+                return [rate * x for x in self._average(pools.translate(v), t)] if rate else []
             case RunningClocks(transition=t):
                 return [self._running(t)]
             case LinkRate(link=name):

@@ -8,7 +8,7 @@ of these stations:
 - Processor sharing: any distribution, with infinite servers at a load-dependent speed, or with
   transfers over one link that have equal shares and caps.
 - FCFS: k exponential servers, possibly load-dependent. Transitions that compete for one place
-  form a single station.
+  form a single station. The servers may also be tokens (:mod:`spn.solvers.product_form.pools`).
 
 The stationary distribution is then a product over stations and depends only on mean service times
 (Baskett, Chandy, Muntz and Palacios 1975, J. ACM 22, 248, doi:10.1145/321879.321887; Kelly 1979,
@@ -41,9 +41,11 @@ from spn.core.net.model import (
     Servers,
     Timed,
     Transition,
+    cached_by_net,
     initial_marking,
 )
 from spn.core.source import Span
+from spn.solvers.product_form.pools import MergedPools, merge_pools
 from spn.structural.incidence import constant as multiplicity
 
 CODE = "E0655"
@@ -95,10 +97,14 @@ class Network:
     chains: tuple[Chain, ...]
     stations: tuple[Station, ...]
     stages: tuple[StationVisit, ...]
+    pools: MergedPools
 
 
+@cached_by_net
 def stations(net: Net) -> Network | tuple[Diagnostic, ...]:
     """Convert a net to a closed queueing network, or return the diagnostics against it."""
+    pools = merge_pools(net)
+    net = pools.net
     problems = tuple(d for t in net.transitions for d in _check_transition(t)) or tuple(
         _check_places_and_links(net)
     )
@@ -107,7 +113,7 @@ def stations(net: Net) -> Network | tuple[Diagnostic, ...]:
     chains = _chains(net)
     if not isinstance(chains, tuple):
         return (chains,)
-    return _NetworkBuilder(net, chains).network()
+    return _NetworkBuilder(net, chains).network(pools)
 
 
 def _diagnostic(message: str, span: Span | None) -> Diagnostic:
@@ -339,7 +345,7 @@ class _NetworkBuilder:
     links: dict[str, int] = field(default_factory=dict)
     problems: list[Diagnostic] = field(default_factory=list)
 
-    def network(self) -> Network | tuple[Diagnostic, ...]:
+    def network(self, pools: MergedPools) -> Network | tuple[Diagnostic, ...]:
         out = takers(self.net)
         for c, chain in enumerate(self.chains):
             timed = {p: [t for t in out[p] if isinstance(t, Timed)] for p in chain.places}
@@ -359,7 +365,12 @@ class _NetworkBuilder:
                 )
         if self.problems:
             return tuple(self.problems)
-        return Network(chains=self.chains, stations=tuple(self.stations), stages=tuple(self.stages))
+        return Network(
+            chains=self.chains,
+            stations=tuple(self.stations),
+            stages=tuple(self.stages),
+            pools=pools,
+        )
 
     def _place(self, c: int, place: str, consumers: Sequence[Timed]) -> None:
         """Add the stages of a place."""

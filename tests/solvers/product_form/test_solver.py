@@ -375,3 +375,54 @@ def test_memory_for_every_job_leaves_a_product_form_network():
     result = solve(parse(unlimited), method="product-form")
     for name in chain.measures:
         assert result[name] == pytest.approx(chain[name], rel=1e-9), name
+
+
+POOLS = """units none
+place think = 4, waiting = 1, free = 1, busy = 1, done, line, disk = 1, reading
+timed work : think -> waiting ~ exp(mean = 2) servers inf
+immediate take : free, waiting -> busy
+timed finish : busy -> free, done ~ exp(mean = 0.9) servers inf
+timed redo : busy -> waiting, free ~ exp(mean = 3) servers inf
+immediate leave : done -> think weight 1
+immediate read : done -> line weight 2
+immediate seek : line, disk -> reading
+timed transfer : reading -> disk, think ~ exp(mean = 0.6) servers 1
+"""
+
+
+@pytest.mark.parametrize(
+    "measure",
+    [
+        "throughput(take)",
+        "throughput(redo) + throughput(read)",
+        "utilisation(transfer)",
+        "E(#waiting) + 10 * E(#busy) + 100 * E(#free)",
+        "P(#free == 0 and #waiting < 2)",
+        "E(#waiting | work)",
+        "E(#busy | finish)",
+        "E(#line + #disk | finish)",
+        "E(#think | read)",
+        "sojourn(waiting)",
+        "sojourn(reading)",
+        "E(time from seek to transfer)",
+    ],
+)
+def test_servers_in_a_place_agree_with_the_markov_chain(measure):
+    model = parse(f"{POOLS} measure x = {measure}")
+    assert solve(model, "product-form")["x"] == pytest.approx(solve(model, "ctmc")["x"], rel=1e-11)
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("E(#busy)", "E(#waiting | take)"),
+        ("E(#busy)", "E(#think | take)"),
+        ("E(#busy)", "E(#busy | read)"),
+        ("exp(mean = 0.6)", "exp(rate = 1 + #line)"),
+        ("exp(mean = 0.6)", "erlang(k = 2, mean = 0.6)"),
+        ("line, disk -> reading", "line, disk -> reading when #line > 1"),
+        ("reading -> disk, think", "reading -> free, think"),
+    ],
+)
+def test_other_uses_of_a_place_of_servers_are_refused(old, new):
+    assert ProductFormSolver().check(parse(f"{POOLS} measure x = E(#busy)".replace(old, new)))
