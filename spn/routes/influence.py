@@ -21,6 +21,7 @@ from functools import cached_property
 from typing import Literal
 
 from spn.core.compiled.dependency import all_token_changes, enabling_reads, reads
+from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import (
     COMPARISONS,
     ONE,
@@ -114,6 +115,11 @@ def _is_only_compared(node: Node, place: str) -> bool:
     return all(_is_only_compared(child, place) for child in children(node))
 
 
+def _rises_linearly(node: Node) -> bool:
+    form = linear_form(node)
+    return form is not None and all(weight >= 0 for weight in form[0].values())
+
+
 def find_thresholds(net: Net) -> Iterator[Node]:
     """Yield the conditions, such as ``#queue < 40``, at which timed transitions change behaviour."""
     for transition in timed_transitions(net):
@@ -136,6 +142,8 @@ class InfluenceGraph:
     saturation : dict of str to float
         For each place, the token count above which further tokens change no transition's
         behaviour; infinite if there is no such count.
+    linear_above : dict of str to float
+        The same count, except that further tokens may raise rates in proportion.
     consumers : dict of str to list of int
         For each place, the transitions that can lower its token count.
     sources : list of int
@@ -147,6 +155,7 @@ class InfluenceGraph:
         self._influences: dict[Element, list[Element]] = defaultdict(list)
         capped = frozenset(find_capacities(net))
         self.saturation = {p.name: math.inf if p.name in capped else 0.0 for p in net.places}
+        self.linear_above = dict(self.saturation)
         # Who needs tokens in each place, how many places each transition needs, and what it fills.
         self._needing: dict[str, list[int]] = defaultdict(list)
         self._needs: list[int] = []
@@ -183,6 +192,8 @@ class InfluenceGraph:
             self.saturation[arc.place] = max(
                 self.saturation[arc.place], (multiplicity or math.inf) * servers
             )
+            limit = (multiplicity or math.inf) * (servers if servers < math.inf else 1)
+            self.linear_above[arc.place] = max(self.linear_above[arc.place], limit)
             if multiplicity and arc.kind in NEEDS:
                 needed.add(arc.place)
         self._outputs.append(outputs)
@@ -209,14 +220,16 @@ class InfluenceGraph:
         for expression in list_expressions(transition):
             if expression is not ONE and (places := reads(expression)):
                 largest = max(abs(float(constant(x) or 0)) for x in walk(expression))
+                is_speed = isinstance(transition, Timed) and expression is transition.speed
                 for name in places:
                     influences.append(("place", name))
                     # A count is irrelevant beyond its last threshold, as in a step that is slower
                     # while #steps < 100, or a service at the rate min(#queue, 3) * mu.
                     has_threshold = _is_only_compared(expression, name)
-                    self.saturation[name] = max(
-                        self.saturation[name], largest + 1 if has_threshold else math.inf
-                    )
+                    limit = largest + 1 if has_threshold else math.inf
+                    self.saturation[name] = max(self.saturation[name], limit)
+                    if not (is_speed and _rises_linearly(expression)):
+                        self.linear_above[name] = max(self.linear_above[name], limit)
 
     def cone(self, elements: Iterable[Element]) -> set[Element]:
         """Return the cone of influence: the given elements and all that can affect them."""

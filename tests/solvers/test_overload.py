@@ -207,3 +207,27 @@ def test_a_single_unstable_point_is_shaded():
     table = spn.sweep(spn.parse(QUEUE), {"load": [1.2]}, seed=1, n_jobs=1)
     (shade,) = spn.plot(table, y="length").figure.axes[0].patches
     assert shade.get_x() < 1.2 < shade.get_x() + shade.get_width()
+
+
+RETRIES = {
+    "rate": "timed retry : ?q -> q ~ exp(rate = #q / 20) servers 1",
+    "orbit": """place orbit  timed give_up : ?q -> orbit ~ exp(rate = #q / 20) servers 1
+        timed retry : orbit -> q ~ exp(mean = 5) servers inf""",
+}
+
+
+@pytest.mark.parametrize("name", RETRIES)
+def test_a_queue_that_feeds_itself_ends_the_run(name):
+    text = f"{QUEUE} {RETRIES[name]}  measure retries = throughput(retry)"
+    result = spn.simulate(spn.parse(text), seed=1, n_jobs=1, max_firings=50_000_000)
+    assert "q" in [*result.growing_places, *result.list_subjects(spn.NoteKind.DRIFT)]
+    assert not math.isfinite(result["length"])
+    assert result.measures["retries"].is_provisional
+    assert result.details["firings"] < 15_000_000
+
+
+def test_growth_that_slows_down_later_is_no_runaway():
+    model = spn.parse("""units none  place q = 1000  measure length = E(#q)
+        timed split : ?q -> q ~ exp(rate = #q) servers 1
+        timed die : q -> ~ exp(rate = #q^2 / 3000000) servers 1""")
+    assert not spn.simulate(model, seed=1, n_jobs=1, max_firings=8_000_000).growing_places

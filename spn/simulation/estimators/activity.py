@@ -47,6 +47,8 @@ class Activity:
     rows, token_changes : sequence of ndarray
         For each batch, including those of the warm-up: its weight and reward totals, and the
         difference between its last marking and the initial one.
+    times : sequence of float
+        Simulated seconds at the end of each of these batches.
     """
 
     duration: float
@@ -58,6 +60,7 @@ class Activity:
     marking: Floats
     rows: Sequence[Floats]
     token_changes: Sequence[NDArray[np.float32]]
+    times: Sequence[float]
 
 
 class ActivityLog:
@@ -129,4 +132,5 @@ class ActivityLog:
             marking=self._marking,
             rows=tuple(rows),
             token_changes=tuple(self._token_changes),
+            times=tuple(self._times),
         )

@@ -7,7 +7,8 @@ change. This rule therefore tests all places, whether they are measured or not.
 The test is von Neumann's ratio of the mean squared successive difference to the variance, which is
 about 2 (1 - r) for the lag-1 autocorrelation r. It is applied to the mean token counts of
 consecutive parts of each run. A place is *saturated* if it holds so many tokens that further ones
-change no transition's behaviour, like the queue of an overloaded server.
+change no transition's behaviour, like the queue of an overloaded server. It *runs away* if its tokens
+bring further ones ever faster, like a queue whose waiting requests are retried.
 """
 
 from __future__ import annotations
@@ -40,6 +41,11 @@ MAX_TOKEN_CORRELATION = 0.65
 MIN_GROWTH_SCORE = 6
 # Each transfer on an overloaded link takes a few hundred bytes, so a run with more is not extended.
 MAX_TRANSFERS = 1_000_000
+# Factor by which growth per second must rise from the second to the last quarter of a run. It is 1
+# for a constant overload, 1.5 for quadratic and 2.3 for exponential growth.
+MIN_ACCELERATION = 1.25
+# Tokens that must be gained in each of these quarters, far more than a random walk moves.
+MIN_GAIN = 10_000
 
 
 def check_drift(
@@ -73,7 +79,8 @@ def check_drift(
     is_congested = np.zeros_like(is_growing)
     if is_growing.any():
         is_congested |= _find_congested(facts, counters, sum(run.duration for run in runs))
-    is_saturated |= is_congested
+    is_runaway = is_growing & np.any([_find_accelerating(facts, run) for run in runs], axis=0)
+    is_saturated |= is_congested | is_runaway
     # A trend may end when some place runs empty or reaches a threshold.
     may_end = (is_shrinking | (is_growing & ~is_saturated)).any()
     is_lasting = not may_end and sum(run.firings.sum() for run in runs) >= LONG_RUN
@@ -96,11 +103,13 @@ def check_drift(
             is_permanent = kind is NoteKind.DRIFT and is_lasting and not awaits_event
             if is_permanent and _rises_clearly(p, runs):
                 kind = NoteKind.NO_STEADY_STATE
-            # Further tokens change nothing, so only the measures of this place are undefined.
+            # Unless further tokens raise a rate, only the measures of this place are undefined.
+            undefined = measures if is_runaway[p] else direct_measures
             severity = Severity.UNRESOLVABLE if is_lasting else Severity.UNSAMPLED
-            yield Problem(severity, message, direct_measures, math.inf, kind=kind, subjects=(name,))
+            yield Problem(severity, message, undefined, math.inf, kind=kind, subjects=(name,))
             is_large = sum(run.marking[p] for run in runs) > MAX_TRANSFERS
-            ends_run = bool(is_congested[p] and is_lasting and is_large)
+            # A runaway place takes nearly all further firings, so that time hardly advances.
+            ends_run = bool(is_lasting and (is_runaway[p] or (is_congested[p] and is_large)))
             yield Problem(
                 Severity.MINOR, message, measures, kind=kind, subjects=(name,), ends_run=ends_run
             )
@@ -134,6 +143,20 @@ def _find_congested(facts: NetFacts, counters: Floats, duration: float) -> list[
         bool(consumers) and congested.issuperset(consumers) and name not in bounds(facts.net).most
         for name, consumers in facts.graph.consumers.items()
     ]
+
+
+def _find_accelerating(facts: NetFacts, run: Activity) -> NDArray[np.bool_]:
+    """Return which places have no bound, grow ever faster, and have passed all their thresholds."""
+    ends = [(len(run.times) - 1) * quarter // 4 for quarter in range(1, 5)]
+    early, _, late = np.diff([run.token_changes[k] for k in ends], axis=0)
+    early_seconds, _, late_seconds = np.diff([run.times[k] for k in ends])
+    is_accelerating: NDArray[np.bool_] = np.minimum(early, late) > MIN_GAIN
+    is_accelerating &= late * early_seconds > MIN_ACCELERATION * early * late_seconds
+    for p in np.flatnonzero(is_accelerating).tolist():
+        name = facts.net.places[p].name
+        is_linear = run.tokens[:, p].min() > facts.graph.linear_above[name]
+        is_accelerating[p] = is_linear and name not in bounds(facts.net).most
+    return is_accelerating
 
 
 def _rises_clearly(p: int, runs: Sequence[Activity]) -> bool:
