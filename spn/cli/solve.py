@@ -9,7 +9,6 @@ from itertools import islice
 from typing import TYPE_CHECKING, Annotated, Any
 
 from spn.cli.answer import describe_result, omit_stated, state_answer
-from spn.cli.check import diagnostic_record
 from spn.cli.codes import Code
 from spn.cli.command import AnalysisCommand, Histogram, MaxStates, Method, ModelFile, flag, option
 from spn.cli.inputs import parse_duration, usage_error
@@ -18,6 +17,7 @@ from spn.core import budget
 from spn.core.note import Note, NoteKind
 from spn.core.source import position
 from spn.core.table import Column, Table
+lazy from spn.cli.check import diagnostic_record
 
 if TYPE_CHECKING:
     from spn.core.model import Model

@@ -11,9 +11,9 @@ from itertools import groupby
 from typing import Any, ClassVar
 
 from spn.core.escapes import CONTROLS, escape_cell, show_controls
-from spn.core.latex import ResultOrigin, format_document
 from spn.core.note import Note
 from spn.core.table import Table, escape_markdown, format_markdown, format_table
+lazy from spn.core.latex import ResultOrigin, format_document
 
 ResultBlock = str | Note | Table  # Results are presented as sentences, notes and tables.
 

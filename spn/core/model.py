@@ -9,7 +9,6 @@ from dataclasses import field, replace
 from itertools import tee
 from typing import Any
 
-from spn.core.arm_measures import cover_arms
 from spn.core.display import NotebookDisplay
 from spn.core.distributions.base import unwrap_fit
 from spn.core.errors import AnalysisError, Diagnostic, ModelError, Severity, make_error
@@ -26,6 +25,7 @@ from spn.core.net.folding import Unfoldable
 from spn.core.net.model import Net, describe_size
 from spn.core.note import Note
 from spn.core.source import Source, Span
+lazy from spn.core.arm_measures import cover_arms
 
 RECORDED_STEPS = "recorded_steps"  # the parameter in which generated files state their sample size
 

@@ -28,10 +28,10 @@ from spn.core.formatting import (
 )
 from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
-from spn.core.latex import ResultOrigin
 from spn.core.model import Model
 from spn.core.note import OVERRIDING_KINDS, Note, NoteKind, merge_notes
 from spn.core.table import Align, Column, Table
+lazy from spn.core.latex import ResultOrigin
 
 MAX_LISTED = 12  # recurrent classes, places of a marking, or firings at each end of a run
 NOT_CONVERGED = "not converged"  # the note of a provisional estimate

@@ -21,10 +21,10 @@ from spn.core.expr.nodes import Exact
 from spn.core.files import track
 from spn.core.source import Source
 from spn.io.sources import find, normalise_path, read_bundled_import, read_source, suggest_file
-from spn.lang.distribution_files import FILE_OPTIONS
 from spn.lang.distributions import Fitted, Resolver
 from spn.lang.include import Reader
 from spn.lang.syntax.ast import Text
+lazy from spn.lang.distribution_files import FILE_OPTIONS
 
 
 def _check_importable(file: str) -> None:

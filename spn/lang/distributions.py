@@ -13,9 +13,7 @@ from functools import lru_cache
 from typing import Any, Protocol
 
 from spn.core.arrays import Floats
-from spn.core.distributions import arithmetic
 from spn.core.distributions.base import ZERO, Distribution
-from spn.core.distributions.capped import cap_distribution
 from spn.core.distributions.factory import build_distribution
 from spn.core.distributions.families import (
     FAMILIES,
@@ -29,13 +27,11 @@ from spn.core.distributions.family import Argument, Family, Form, Parameter, Rol
 from spn.core.distributions.joint import Column, SharedDraw, columns_of, map_columns
 from spn.core.distributions.joint import joint as joint_distributions
 from spn.core.distributions.normal import TruncatedNormal
-from spn.core.distributions.phases import Phases, take_part
 from spn.core.errors import Diagnostic, Severity, SpnError, closest_match, suggest_closest
 from spn.core.expr.dimensions import DATA, NUMBER, TIME, Dimension
 from spn.core.expr.nodes import Exact, Node, Number
 from spn.core.immutable import immutable
 from spn.lang import joint
-from spn.lang.distribution_files import check_file, file_arguments, unify_dimensions
 from spn.lang.evaluate import Frame
 from spn.lang.infer import Context, Inference, describe_dimension
 from spn.lang.lower import Lowering
@@ -44,6 +40,10 @@ from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import COMBINATORS, quoted
 from spn.lang.syntax.units import suggest_unit
 from spn.structural.lint.questions import ask_about_truncation
+lazy from spn.core.distributions import arithmetic
+lazy from spn.core.distributions.capped import cap_distribution
+lazy from spn.core.distributions.phases import Phases, take_part
+lazy from spn.lang.distribution_files import check_file, file_arguments, unify_dimensions
 
 DISTRIBUTIONS = (*FAMILIES, *COMBINATORS)
 MAX_PARTS = 10_000  # components of a flattened mixture

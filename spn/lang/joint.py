@@ -13,11 +13,11 @@ from collections.abc import Iterator, Mapping
 
 from spn.core.errors import closest_match
 from spn.core.expr.dimensions import DATA, TIME, Dimension
-from spn.lang.distribution_files import check_file, unify_dimensions
 from spn.lang.infer import Context, Inference, describe_dimension
 from spn.lang.scope import Kind
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import quoted
+lazy from spn.lang.distribution_files import check_file, unify_dimensions
 
 TABLE = "joint"
 

@@ -32,7 +32,7 @@ from spn.lang.replicas import NotSymmetricError, Partition
 from spn.lang.scope import EvaluationError, Kind, Report
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import MEASURES
-from spn.routes.gradients.roles import check_roles
+lazy from spn.routes.gradients.roles import check_roles
 
 if TYPE_CHECKING:
     from spn.routes.gradients.measures import GradientMeasures

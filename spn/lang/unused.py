@@ -12,12 +12,12 @@ from spn.core.model import RECORDED_STEPS
 from spn.core.net.model import Net
 from spn.core.resources import is_bundled
 from spn.core.source import Span
-from spn.lang.bundled import is_from_library
 from spn.lang.compose import kind_of_formal
 from spn.lang.scope import INHERITED, Kind, Scope
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import quoted
 from spn.structural.lint.questions import ask
+lazy from spn.lang.bundled import is_from_library
 
 IDENTIFIER = re.compile(r"[^\W\d]\w*")
 # A comment that is an arithmetic expression, after a statement.

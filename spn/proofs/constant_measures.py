@@ -31,11 +31,11 @@ from spn.core.model import Model, Property, get_folded
 from spn.core.net.enabling import whenever_enabled
 from spn.core.net.model import Net, cached_by_net
 from spn.proofs import Z3_LOCK
-from spn.proofs.replicas import has_many_replicas
 from spn.structural.incidence import incidence
 from spn.structural.marked_graph import evaluate_at_firings
-from spn.structural.proof import is_conserved, prove
-from spn.structural.replicas.tokens import is_large, reduce_replicas
+lazy from spn.proofs.replicas import has_many_replicas
+lazy from spn.structural.proof import is_conserved, prove
+lazy from spn.structural.replicas.tokens import is_large, reduce_replicas
 
 # For one attempt at a proof. A judgement: a failed attempt delays the results by up to about 5 s.
 WORK = 5_000_000

@@ -64,7 +64,7 @@ from spn.core.net.model import (
     timed_transitions,
 )
 from spn.core.net.timers import index_arms
-from spn.routes.jobs.route import find_job_route
+lazy from spn.routes.jobs.route import find_job_route
 
 Element = tuple[Literal["place", "transition", "link"], str]
 

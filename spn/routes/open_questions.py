@@ -26,7 +26,7 @@ from spn.core.net.joint import correlated_rows
 from spn.core.net.model import Net, Timed, change_timed, collect_names, timed_transitions
 from spn.structural.lint.checks import lint_built_model
 from spn.structural.lint.servers import find_concurrent
-from spn.structural.replicas.tokens import is_large
+lazy from spn.structural.replicas.tokens import is_large
 
 
 def require_answers(model: Model) -> Model:

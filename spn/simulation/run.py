@@ -30,20 +30,15 @@ from spn.io.loading import ModelSource, load_if_path
 from spn.proofs.constant_measures import reduce_to_tokens, substitute_constant_averages
 from spn.routes.jobs.delays import bound_delays, expand_mean_delays
 from spn.routes.open_questions import require_answers, require_measures, separate_stopped
-from spn.simulation.checkpoint import open_checkpoint, read_seed
 from spn.simulation.control import Control, Progress, SimulationStoppedError, available_cores
 from spn.simulation.engines.protocol import StopReason
 from spn.simulation.estimators.averages import AverageEstimation
 from spn.simulation.estimators.barriers import count_inputs
 from spn.simulation.estimators.base import PRECISION, Estimation, StoppingRule, no_estimate_error
-from spn.simulation.estimators.delays import TokenDelayEstimation
-from spn.simulation.estimators.horizon_delays import HorizonDelayEstimation
 from spn.simulation.estimators.intervals import measure_function
 from spn.simulation.estimators.notes import drop_repetitions
 from spn.simulation.estimators.short_runs import ShortRunEstimation, ShortRuns
 from spn.simulation.estimators.staleness import StalenessEstimation, find_quantile_levels
-from spn.simulation.estimators.steady_quantiles import SteadyStateQuantiles
-from spn.simulation.estimators.terminating import PassageEstimation, TransientEstimation
 from spn.simulation.estimators.transient import (
     JOBS,
     LONG_RUN,
@@ -53,17 +48,22 @@ from spn.simulation.estimators.transient import (
     split_by_kind,
 )
 from spn.simulation.executors import make_backend
-from spn.simulation.max_plus.estimation import MaxPlusEstimation
-from spn.simulation.max_plus.graph import NoRecursionError
 from spn.simulation.options import SimulationOptions, check_engine, check_options, check_types
-from spn.simulation.replicas import copy_replicas
-from spn.simulation.rounding import add_rounding_error
 from spn.simulation.streams import EngineChoice, Simulator, fresh_seed
 from spn.statespace.growth import apply_growth
 from spn.structural.cyclic_counters import wrap_cyclic_counters
 from spn.structural.lint.checks import lint_built_model
-from spn.structural.replicas.counts import NotFoldableError
-from spn.structural.replicas.tokens import average_over_replicas, is_marked_graph
+lazy from spn.simulation.checkpoint import open_checkpoint, read_seed
+lazy from spn.simulation.estimators.delays import TokenDelayEstimation
+lazy from spn.simulation.estimators.horizon_delays import HorizonDelayEstimation
+lazy from spn.simulation.estimators.steady_quantiles import SteadyStateQuantiles
+lazy from spn.simulation.estimators.terminating import PassageEstimation, TransientEstimation
+lazy from spn.simulation.max_plus.estimation import MaxPlusEstimation
+lazy from spn.simulation.max_plus.graph import NoRecursionError
+lazy from spn.simulation.replicas import copy_replicas
+lazy from spn.simulation.rounding import add_rounding_error
+lazy from spn.structural.replicas.counts import NotFoldableError
+lazy from spn.structural.replicas.tokens import average_over_replicas, is_marked_graph
 
 
 @strict_keywords

@@ -17,17 +17,17 @@ from spn.core.expr.nodes import ONE
 from spn.core.measure import GradientRate, Reward, Staleness
 from spn.core.net.model import Marking, Net, with_marking
 from spn.routes.gradients.flow import explain_obstacle, trace_gradients
-from spn.routes.jobs.route import JobRoute
 from spn.simulation.control import Control, FiringLimitError, SimulationStoppedError
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.direct import clock_rates, obstacle, slower
-from spn.simulation.engines.jobs import needs_clocks
 from spn.simulation.engines.protocol import Engine, StopReason
-from spn.simulation.engines.reference import Trajectory
 from spn.simulation.engines.stamps import StampRewards
 from spn.simulation.estimators.activity import ActivityLog
 from spn.simulation.progress import TICK
 from spn.simulation.record import BatchBoundary, Handover, RunLog, observe
+lazy from spn.routes.jobs.route import JobRoute
+lazy from spn.simulation.engines.jobs import needs_clocks
+lazy from spn.simulation.engines.reference import Trajectory
 
 EngineChoice = Literal["auto", "python", "compiled"]
 MAX_ITEMS_PER_TASK = 64  # most items that a thread takes at a time

@@ -21,7 +21,7 @@ from spn.core.measure import Passage, list_atoms
 from spn.core.model import Model, get_folded
 from spn.core.net.model import ArcKind, Net, Transition
 from spn.core.result import RecurrentClass
-from spn.statespace.gathering import Gatherings
+lazy from spn.statespace.gathering import Gatherings
 
 ENDLESS_CLAIMS = ("deadlock_free", "live", "progress", "reversible")
 

@@ -28,13 +28,13 @@ from spn.core.measure import FiringRate, Reward, TimeAverage
 from spn.core.net import semantics
 from spn.core.net.model import Net, transition_index
 from spn.core.net.semantics import Rules
-from spn.statespace.batch import tabulate
-from spn.statespace.graph import distribution_array, graph_of
 from spn.statespace.packing import Markings, pack_markings
-from spn.statespace.rewards import Rewards, Sums, reward_value
-from spn.statespace.search import Search
 from spn.statespace.space import LARGE, Graph, Limits, Rates, StateSpace, compressed
-from spn.statespace.vanishing import Passages, passages
+lazy from spn.statespace.batch import tabulate
+lazy from spn.statespace.graph import distribution_array, graph_of
+lazy from spn.statespace.rewards import Rewards, Sums, reward_value
+lazy from spn.statespace.search import Search
+lazy from spn.statespace.vanishing import Passages, passages
 
 # Up to this size the whole graph is kept, which also gives the number of vanishing markings.
 MAX_GRAPH_STATES = 3_000

@@ -36,8 +36,8 @@ from spn.core.model import Model
 from spn.core.net.model import ArcKind, Net
 from spn.core.note import GROWTH_KINDS, Note, NoteKind
 from spn.core.result import Estimate, Result
-from spn.routes.jobs.route import find_job_route
 from spn.structural.version_counters import COUNT_AGES, are_version_numbers
+lazy from spn.routes.jobs.route import find_job_route
 
 # A term that stays finite is represented by a few values that it may have. Beside an infinite term,
 # only its sign can matter.

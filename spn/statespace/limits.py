@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from spn.core.errors import LimitExceededError, SpnError, make_error
 from spn.core.net.semantics import Rules
 from spn.statespace.space import Limits
-from spn.statespace.unboundedness import History, find_growth
 from spn.structural.bounds import bounds
+lazy from spn.statespace.unboundedness import History, find_growth
 
 # State count at the first unboundedness check. Checks repeat whenever the count doubles.
 FIRST_CHECK = 200

@@ -48,12 +48,22 @@ from spn.core.net.model import (
 )
 from spn.core.net.semantics import Rules
 from spn.core.result import Verdict
-from spn.statespace.batch import ClockCounter
 from spn.statespace.components import closed, reaching, strong_components
-from spn.statespace.explore import expression_values
-from spn.statespace.graph import distribution_array, explore_graph, graph_of
 from spn.statespace.packing import pack_markings
-from spn.statespace.progress import (
+from spn.statespace.space import Graph, Limits
+from spn.structural.bounds import place_bounds
+from spn.structural.incidence import incidence
+from spn.structural.marked_graph import (
+    describe_circuit,
+    empty_circuit,
+    is_live_marked_graph,
+    precedence_graph,
+)
+from spn.structural.semiflows import Limits as SearchLimits
+lazy from spn.statespace.batch import ClockCounter
+lazy from spn.statespace.explore import expression_values
+lazy from spn.statespace.graph import distribution_array, explore_graph, graph_of
+lazy from spn.statespace.progress import (
     describe_recurrence,
     describe_stall,
     find_decisive_timeouts,
@@ -62,22 +72,12 @@ from spn.statespace.progress import (
     find_stalls,
     list_goals,
 )
-from spn.statespace.rewards import Rewards
-from spn.statespace.search import TIGHT_FROM, Search
-from spn.statespace.space import Graph, Limits
-from spn.statespace.unboundedness import SHOWN, path_to
-from spn.statespace.witness import FULL_SUPPORT, is_schedulable
-from spn.structural.bounds import place_bounds
-from spn.structural.incidence import incidence
-from spn.structural.liveness import decide_commoner, inapplicable
-from spn.structural.marked_graph import (
-    describe_circuit,
-    empty_circuit,
-    is_live_marked_graph,
-    precedence_graph,
-)
-from spn.structural.proof import is_conserved, prove
-from spn.structural.semiflows import Limits as SearchLimits
+lazy from spn.statespace.rewards import Rewards
+lazy from spn.statespace.search import TIGHT_FROM, Search
+lazy from spn.statespace.unboundedness import SHOWN, path_to
+lazy from spn.statespace.witness import FULL_SUPPORT, is_schedulable
+lazy from spn.structural.liveness import decide_commoner, inapplicable
+lazy from spn.structural.proof import is_conserved, prove
 
 SAFETY = ("always", "invariant", "bounded", "deadlock_free")
 UNBOUNDED = ("E0600", "E0601")

@@ -27,7 +27,7 @@ from spn.kernels import Status
 from spn.statespace.limits import Watch
 from spn.statespace.packing import Markings, fields
 from spn.statespace.space import TINY_SPEED, Limits
-from spn.statespace.unboundedness import LONGEST, fullest, path_to
+lazy from spn.statespace.unboundedness import LONGEST, fullest, path_to
 
 GROWTH = 8  # factor by which arrays grow; what is reserved but not touched takes no memory
 MIN_CAPACITY = 1 << 12

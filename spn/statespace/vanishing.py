@@ -27,7 +27,7 @@ from spn.core.net import semantics
 from spn.core.net.semantics import Rules
 from spn.statespace.components import strong_components
 from spn.statespace.space import Graph, compressed
-from spn.statespace.unboundedness import path_to, sequence
+lazy from spn.statespace.unboundedness import path_to, sequence
 
 ENTRY = 32  # bytes per passage entry, including spare capacity
 LARGEST_LOOP = 4_000  # vanishing markings of one loop; it is solved as a dense system

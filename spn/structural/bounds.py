@@ -37,8 +37,8 @@ from spn.core.net.model import (
 )
 from spn.structural.algebra import product
 from spn.structural.incidence import Incidence, Vector, constant, incidence
-from spn.structural.lp import integer_candidates, minimum
 from spn.structural.semiflows import Limits, extreme_rays
+lazy from spn.structural.lp import integer_candidates, minimum
 
 QUICK = Limits(most=1_000, seconds=0.5)
 MANY_PLACES = 16

@@ -12,7 +12,7 @@ from spn.core.net.timers import Timer, find_timer_places, find_timers
 from spn.core.net.token_clocks import ClockedPlace, find_identity_places, group_by_arc, is_ageing
 from spn.structural.bounds import bounds, refilled_once
 from spn.structural.incidence import constant
-from spn.structural.proof import prove
+lazy from spn.structural.proof import prove
 
 
 @cached_by_net

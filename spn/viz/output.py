@@ -11,8 +11,8 @@ from spn.core.files import StrPath
 from spn.core.output_kinds import OutputKind, seal
 from spn.core.outputs import check_output, check_text_output, write
 from spn.core.result import Result
-from spn.core.result_table import ResultTable
 from spn.io.loading import ModelSource, load_if_path
+lazy from spn.core.result_table import ResultTable
 
 DOCUMENT_FORMATS = ("json", "csv", "html", "txt", "md", "tex")
 IMAGE_FORMATS = ("svg", "png", "pdf")

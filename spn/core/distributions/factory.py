@@ -11,7 +11,6 @@ from typing import Any
 import numpy as np
 
 from spn.core.distributions.base import Distribution, to_floats, unwrap_fit
-from spn.core.distributions.capped import cap_distribution
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.families import FAMILIES
 from spn.core.distributions.family import (
@@ -29,6 +28,7 @@ from spn.core.distributions.family import (
 )
 from spn.core.errors import ModelError, make_error, suggest_closest
 from spn.core.expr.nodes import Exact, exact
+lazy from spn.core.distributions.capped import cap_distribution
 
 
 def distribution(family: str, *positional: Any, **named: Any) -> Distribution:

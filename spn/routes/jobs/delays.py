@@ -15,10 +15,10 @@ from spn.core.net.model import Net
 from spn.core.net.names import list_statements, name_alternatives
 from spn.core.note import Note, NoteKind
 from spn.core.source import Span
-from spn.routes.arcs import find_consumers, find_producers
-from spn.routes.jobs.order import check_order
-from spn.routes.jobs.route import find_job_route
-from spn.routes.jobs.token_path import NoTokenPathError, TokenPath, find_token_path
+lazy from spn.routes.arcs import find_consumers, find_producers
+lazy from spn.routes.jobs.order import check_order
+lazy from spn.routes.jobs.route import find_job_route
+lazy from spn.routes.jobs.token_path import NoTokenPathError, TokenPath, find_token_path
 
 UNDEFINED_DELAY = ("E0621", "E0626")  # the codes of delays that the net does not determine
 

@@ -11,16 +11,16 @@ from spn import kernels
 from spn.core import budget
 from spn.core.arrays import Floats
 from spn.core.compiled import CompiledNet
-from spn.core.compiled.log import FIRING
 from spn.core.distributions.random import Words, seeds_of
 from spn.core.net.model import Marking
-from spn.core.net.zero_time import zero_time_loop
 from spn.kernels import Status
-from spn.simulation.engines.errors import explain
 from spn.simulation.engines.memory import max_clocks, too_many_clocks_error, too_many_tokens_error
 from spn.simulation.engines.protocol import DEPARTURE, Counter, StopReason, zero_time_limit
 from spn.simulation.engines.snapshot import Snapshot, kind
 from spn.simulation.engines.stamps import GradientObserver, StampRewards
+lazy from spn.core.compiled.log import FIRING
+lazy from spn.core.net.zero_time import zero_time_loop
+lazy from spn.simulation.engines.errors import explain
 
 STOP_REASONS = {
     Status.DONE: StopReason.FIRINGS,

@@ -35,9 +35,9 @@ from spn.core.net.model import Net, Timed
 from spn.core.note import Note
 from spn.core.result import Estimate, Result
 from spn.core.source import Span
-from spn.solvers.auto.mixed import collect_truncations
 from spn.solvers.ctmc.queries import ROUNDING
 from spn.structural.marked_graph import precedence_graph
+lazy from spn.solvers.auto.mixed import collect_truncations
 
 NAME = "parts"
 CODE = "E0658"

@@ -42,9 +42,9 @@ from spn.core.net.model import OUTPUT, Net, cached_by_net, initial_marking, time
 from spn.core.note import Note, NoteKind
 from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result
-from spn.solvers.auto.mixed import merge_results
 from spn.solvers.ctmc.solver import CTMCSolver
 from spn.structural.bounds import bounds
+lazy from spn.solvers.auto.mixed import merge_results
 
 SolveFunction = Callable[[Model, Mapping[str, Any]], Result]
 

@@ -32,8 +32,8 @@ from spn.core.model import Model
 from spn.core.note import Note, NoteKind
 from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result, with_missing
-from spn.solvers import simulation
-from spn.statespace.growth import name_places, note_growth
+lazy from spn.solvers import simulation
+lazy from spn.statespace.growth import name_places, note_growth
 
 if TYPE_CHECKING:
     from spn.simulation.progress import Progress

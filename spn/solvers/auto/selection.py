@@ -63,7 +63,6 @@ from spn.routes.open_questions import require_measures, separate_stopped
 from spn.solvers import joint, simulation
 from spn.solvers.auto import components, counters, lumped, preview, truncation
 from spn.solvers.auto.methods import AUTO, METHODS, load_method
-from spn.solvers.auto.mixed import merge_results, with_exact
 from spn.solvers.auto.options import (
     CHAIN_OPTIONS,
     SIMULATION_OPTIONS,
@@ -71,7 +70,6 @@ from spn.solvers.auto.options import (
     check_targets,
     with_notes,
 )
-from spn.solvers.auto.state_limit import limit_chain_solver
 from spn.solvers.base import Solver, check_choice
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.ctmc.solver import CTMCSolver
@@ -81,6 +79,8 @@ from spn.structural.bounds import bounds
 from spn.structural.lint.checks import lint_built_model
 from spn.structural.product_form_queues import serve_at_random
 from spn.structural.replicas.lumping import drop_hidden_order
+lazy from spn.solvers.auto.mixed import merge_results, with_exact
+lazy from spn.solvers.auto.state_limit import limit_chain_solver
 
 # The sizes and shares below are judgements. With larger limits, more time is lost on attempts that
 # end in a simulation anyway. With smaller ones, nets that could be solved quickly are simulated.

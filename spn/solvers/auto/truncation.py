@@ -26,7 +26,6 @@ from spn.core.immutable import immutable
 from spn.core.measure import Average, Delay, Horizon, Measure, Passage, expressions_in, list_atoms
 from spn.core.model import Model
 from spn.core.net.components import list_expressions
-from spn.core.net.general_clock import general_transitions
 from spn.core.net.model import (
     INPUT,
     OUTPUT,
@@ -36,14 +35,15 @@ from spn.core.net.model import (
     immediate_transitions,
     timed_transitions,
 )
-from spn.core.net.tagged import ignores_later_arrivals
 from spn.core.note import Note, NoteKind
 from spn.core.result import Estimate, Result
 from spn.routes.jobs.delays import is_mean
 from spn.solvers.base import Solver
 from spn.solvers.ctmc.solver import TOLERANCE, ChainSolver, CTMCSolver
-from spn.statespace.growth import name_places
 from spn.structural.bounds import bounds
+lazy from spn.core.net.general_clock import general_transitions
+lazy from spn.core.net.tagged import ignores_later_arrivals
+lazy from spn.statespace.growth import name_places
 
 UNBOUNDED = "E0600"
 TOO_MANY_STATES = "E0602"

@@ -49,9 +49,9 @@ from spn.core.net.model import Net, immediate_transitions
 from spn.core.note import Note, note_not_converged
 from spn.routes.jobs.delays import check_token_delays
 from spn.solvers.markov.longrun import long_run
-from spn.solvers.markov.passage import Passage as Chain
-from spn.solvers.markov.transient import StiffnessError, transient_solution
 from spn.statespace import StateSpace
+lazy from spn.solvers.markov.passage import Passage as Chain
+lazy from spn.solvers.markov.transient import StiffnessError, transient_solution
 
 ROUNDING = 2e-15  # relative error of a computed term, which a subtraction can expose
 TINY = math.ulp(0)  # stands for 0 where a logarithm or a quotient must stay defined

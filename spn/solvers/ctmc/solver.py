@@ -32,21 +32,21 @@ from spn.core.measure import (
     value,
 )
 from spn.core.model import Model
-from spn.core.net.absorbing import describe_uncounted_firings, make_absorbing
 from spn.core.net.model import Memory, Net, Timed, timed_transitions
 from spn.core.net.names import get_statement
 from spn.core.note import Note, note_not_converged
 from spn.core.result import Estimate, RecurrentClass, Result
-from spn.solvers import recurrent_classes
 from spn.solvers.base import Solver, check_choice
 from spn.solvers.ctmc import queries, token_delay
-from spn.solvers.ctmc.chain import Explored, state_space
 from spn.solvers.markov import METHODS, ClosedClass, LongRun, long_run
 from spn.solvers.markov.stationary import RELATIVE, STIFF_SPARSE, find_elimination_limit
 from spn.statespace import Limits
 from spn.statespace.packing import Markings
 from spn.statespace.space import LARGE
-from spn.statespace.states import states
+lazy from spn.core.net.absorbing import describe_uncounted_firings, make_absorbing
+lazy from spn.solvers import recurrent_classes
+lazy from spn.solvers.ctmc.chain import Explored, state_space
+lazy from spn.statespace.states import states
 
 NAME = "ctmc"
 TOLERANCE = 1e-10

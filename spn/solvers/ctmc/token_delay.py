@@ -16,17 +16,17 @@ from spn.core.arrays import Floats, number_members
 from spn.core.errors import Diagnostic, NotApplicableError
 from spn.core.grouping import index_items
 from spn.core.measure import Delay, Special
-from spn.core.net.absorbing import make_absorbing
 from spn.core.net.model import Net, immediate_transitions, place_index, timed_transitions
 from spn.core.net.phase_expansion import expand
-from spn.core.net.tagged import TaggedNet, tag_token
 from spn.routes.jobs.delays import find_path, is_mean
-from spn.routes.jobs.token_path import RoundPath
 from spn.solvers.ctmc.queries import QueryResults
 from spn.solvers.markov import LongRun
-from spn.solvers.markov.passage import Passage
 from spn.statespace import Limits, StateSpace, explore
 from spn.statespace.space import compressed
+lazy from spn.core.net.absorbing import make_absorbing
+lazy from spn.core.net.tagged import TaggedNet, tag_token
+lazy from spn.routes.jobs.token_path import RoundPath
+lazy from spn.solvers.markov.passage import Passage
 
 ADVICE = "simulate, or measure the mean"
 

@@ -19,7 +19,6 @@ from spn.core.measure import (
 )
 from spn.core.model import Model
 from spn.core.net.model import initial_marking
-from spn.core.net.zero_time import zero_time_loop
 from spn.core.note import Note
 from spn.core.result import Estimate, Result
 from spn.solvers.deterministic.event_graph import CycleTimes, check_event_graph, cycle_times, delay
@@ -29,6 +28,7 @@ from spn.solvers.deterministic.rational_measures import (
     fraction_text,
     rational,
 )
+lazy from spn.core.net.zero_time import zero_time_loop
 
 NAME = "deterministic"
 MAX_LISTED = 8  # places of a cycle that are named

@@ -41,7 +41,6 @@ from spn.core.measure import value as value_of
 from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Timed, name_tokens, timed_transitions
-from spn.core.net.zero_time import zero_time_loop
 from spn.core.note import Note
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.routes.jobs.delays import is_mean
@@ -54,7 +53,10 @@ from spn.solvers.deterministic.rational_measures import (
     fraction_text,
     rational,
 )
-from spn.solvers.deterministic.state_graph import (
+from spn.statespace.growth import find_limit, note_growth, set_limit
+from spn.statespace.space import Limits
+lazy from spn.core.net.zero_time import zero_time_loop
+lazy from spn.solvers.deterministic.state_graph import (
     Class,
     Graph,
     Weight,
@@ -65,17 +67,15 @@ from spn.solvers.deterministic.state_graph import (
     length,
     state_limit_error,
 )
-from spn.solvers.deterministic.steps import ONE, TANGIBLE, ZERO, TooManyStatesError
-from spn.solvers.deterministic.transient import (
+lazy from spn.solvers.deterministic.steps import ONE, TANGIBLE, ZERO, TooManyStatesError
+lazy from spn.solvers.deterministic.transient import (
     TooManyVisitsError,
     accumulated_reward,
     first_passage,
     mean_passage,
     reward_at,
 )
-from spn.solvers.deterministic.unboundedness import Growth
-from spn.statespace.growth import find_limit, note_growth, set_limit
-from spn.statespace.space import Limits
+lazy from spn.solvers.deterministic.unboundedness import Growth
 
 NAME = max_plus.NAME
 

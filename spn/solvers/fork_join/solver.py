@@ -37,11 +37,11 @@ from spn.core.result import Estimate, Result
 from spn.solvers.base import Solver
 from spn.solvers.ctmc.queries import ROUNDING, propagate_error
 from spn.solvers.deterministic.rational_measures import exact_value
-from spn.solvers.fork_join.contention import Contention, find_contention, unsupported_transfers
-from spn.solvers.fork_join.round_times import Times, Timing, work_factor
 from spn.solvers.fork_join.rounds import CODE, Phase, rounds
-from spn.statespace.rewards import reward_value
 from spn.statespace.space import Limits
+lazy from spn.solvers.fork_join.contention import Contention, find_contention, unsupported_transfers
+lazy from spn.solvers.fork_join.round_times import Times, Timing, work_factor
+lazy from spn.statespace.rewards import reward_value
 
 NAME = "fork-join"
 TOLERANCE = 1e-6  # relative error up to which a result has converged

@@ -10,7 +10,6 @@ import numpy as np
 
 from spn.core.arrays import Floats, Ints, number_members, split_by_label
 from spn.core.immutable import immutable
-from spn.solvers.markov.jumps import build_jump_chain, is_irreducible
 from spn.solvers.markov.stationary import (
     QUICK,
     RELATIVE,
@@ -22,6 +21,7 @@ from spn.solvers.markov.stationary import (
 )
 from spn.statespace.components import closed, strong_components
 from spn.statespace.space import Rates, compressed
+lazy from spn.solvers.markov.jumps import build_jump_chain, is_irreducible
 
 
 @immutable(kw_only=True)

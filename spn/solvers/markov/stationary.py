@@ -19,25 +19,25 @@ from spn.core import budget
 from spn.core.arrays import Floats, Ints
 from spn.core.errors import LimitExceededError, make_error
 from spn.core.immutable import immutable
-from spn.solvers.markov.aggregation import BlockSystem, solve_aggregation
-from spn.solvers.markov.balance import aggregate_imbalance, aggregates, imbalance
-from spn.solvers.markov.direct import solve_lu
-from spn.solvers.markov.gth import bandwidth, gth
-from spn.solvers.markov.jumps import (
+from spn.statespace.space import Rates, available_memory
+lazy from spn.solvers.markov.aggregation import BlockSystem, solve_aggregation
+lazy from spn.solvers.markov.balance import aggregate_imbalance, aggregates, imbalance
+lazy from spn.solvers.markov.direct import solve_lu
+lazy from spn.solvers.markov.gth import bandwidth, gth
+lazy from spn.solvers.markov.jumps import (
     JumpChain,
     Solution,
     build_jump_chain,
     count_levels,
     undirected_depth,
 )
-from spn.solvers.markov.reduction import (
+lazy from spn.solvers.markov.reduction import (
     EliminationPlan,
     plan_affordable_elimination,
     plan_elimination,
     solve_sparse_gth,
 )
-from spn.solvers.markov.sor import solve_gauss_seidel, solve_power, solve_sor
-from spn.statespace.space import Rates, available_memory
+lazy from spn.solvers.markov.sor import solve_gauss_seidel, solve_power, solve_sor
 
 TOLERANCE = 1e-10
 DENSE = 500  # states up to which dense elimination without subtraction is used

@@ -12,10 +12,10 @@ import numpy as np
 from spn.core.arrays import Flags, Floats, number_members, split_by_label
 from spn.core.errors import LimitExceededError, make_error
 from spn.core.immutable import immutable
-from spn.solvers.mrp.random_work import Rule, WorkAverage, average_over_work
 from spn.solvers.mrp.state_space import Regenerative, Triplets
 from spn.statespace.components import closed, strong_components
 from spn.statespace.space import compressed
+lazy from spn.solvers.mrp.random_work import Rule, WorkAverage, average_over_work
 
 MAX_STATES = 600  # their matrices are dense
 ROUNDING = 1e-13

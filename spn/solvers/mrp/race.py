@@ -15,8 +15,8 @@ import numpy as np
 from spn.core.arrays import Floats
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.leaves import Leaf, leaves
-from spn.core.distributions.order_statistics import breakpoints, doublings, integrate, mean_of
 from spn.core.immutable import immutable
+lazy from spn.core.distributions.order_statistics import breakpoints, doublings, integrate, mean_of
 
 # Breakpoints of the exponential survival function, in multiples of its mean.
 RATES = np.array([0.01, 0.1, 0.5, 1.0, 2.0, 4.0, 8.0, 16.0, 38.0])

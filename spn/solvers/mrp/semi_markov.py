@@ -30,18 +30,18 @@ from spn.core.measure import (
     value,
 )
 from spn.core.model import Model
-from spn.core.net.absorbing import make_absorbing
 from spn.core.net.model import Memory, Net, Timed, name_tokens, timed_transitions
 from spn.core.note import Note, note_not_converged
 from spn.core.result import Estimate, RecurrentClass, Result
-from spn.solvers import recurrent_classes
 from spn.solvers.ctmc import queries
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.markov import LongRun, long_run
 from spn.solvers.markov.longrun import count_tiny_exits
 from spn.solvers.mrp.race import TINY
-from spn.solvers.mrp.renewal import reachable
 from spn.solvers.mrp.semi_markov_space import CODE, SemiMarkov, build_process, non_exponential
+lazy from spn.core.net.absorbing import make_absorbing
+lazy from spn.solvers import recurrent_classes
+lazy from spn.solvers.mrp.renewal import reachable
 
 ACCURACY = 1e-9
 UNDERFLOW = 1e20 * TINY  # smaller rates stand for probabilities that underflow

@@ -24,11 +24,11 @@ from spn.core.net.bounded_search import settle, visit_markings
 from spn.core.net.interruptions import find_interruptible
 from spn.core.net.model import Net, Timed, timed_transitions, transition_index
 from spn.solvers.mrp.race import Race, Runner
-from spn.statespace.batch import ClockCounter
 from spn.statespace.explore import state_space_of
-from spn.statespace.graph import explore_graph
-from spn.statespace.interruptions import find_survivals
 from spn.statespace.space import Limits, StateSpace
+lazy from spn.statespace.batch import ClockCounter
+lazy from spn.statespace.graph import explore_graph
+lazy from spn.statespace.interruptions import find_survivals
 
 CODE = "E0683"
 

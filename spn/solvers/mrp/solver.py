@@ -36,7 +36,6 @@ from spn.core.measure import (
     value,
 )
 from spn.core.model import Model
-from spn.core.net.absorbing import make_absorbing
 from spn.core.net.general_clock import (
     GeneralClockNet,
     extract_general_clocks,
@@ -49,22 +48,23 @@ from spn.core.net.phase_expansion import skeleton
 from spn.core.note import Note, note_not_converged
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.routes.jobs.delays import is_mean
-from spn.solvers import recurrent_classes
 from spn.solvers.base import check_choice
 from spn.solvers.ctmc import queries
 from spn.solvers.ctmc import solver as ctmc
-from spn.solvers.markov.transient import StiffnessError
 from spn.solvers.mrp import semi_markov
-from spn.solvers.mrp.first_passage import mean_passage
 from spn.solvers.mrp.preemptive_repeat import InfiniteMeanError
-from spn.solvers.mrp.quadrature import nodes, tail_decay_rate
-from spn.solvers.mrp.renewal import GeneralWork, Renewal
 from spn.solvers.mrp.semi_markov_space import count_markings
 from spn.solvers.mrp.state_space import Regenerative, build_process
 from spn.solvers.mrp.steady_state import RegenerativeClass, SteadyState, solve_steady_state
-from spn.solvers.mrp.transient import SETTLED, Snapshot, Snapshots, solve_transient
-from spn.statespace.graph import explore_graph
 from spn.statespace.space import Limits
+lazy from spn.core.net.absorbing import make_absorbing
+lazy from spn.solvers import recurrent_classes
+lazy from spn.solvers.markov.transient import StiffnessError
+lazy from spn.solvers.mrp.first_passage import mean_passage
+lazy from spn.solvers.mrp.quadrature import nodes, tail_decay_rate
+lazy from spn.solvers.mrp.renewal import GeneralWork, Renewal
+lazy from spn.solvers.mrp.transient import SETTLED, Snapshot, Snapshots, solve_transient
+lazy from spn.statespace.graph import explore_graph
 
 NAME = "mrp"
 ACCURACY = 1e-6  # of probabilities at a time, beyond which they are not converged

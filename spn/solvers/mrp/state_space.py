@@ -20,11 +20,11 @@ from spn.core.net import semantics
 from spn.core.net.bounded_search import visit_markings
 from spn.core.net.general_clock import GeneralClockNet
 from spn.core.net.model import Net, place_index, transition_index
-from spn.statespace.batch import ClockCounter
 from spn.statespace.explore import absorbing, firing_values, initial_distribution, state_rewards
-from spn.statespace.graph import explore_graph
 from spn.statespace.space import Graph, Limits
-from spn.statespace.vanishing import Passages, passages
+lazy from spn.statespace.batch import ClockCounter
+lazy from spn.statespace.graph import explore_graph
+lazy from spn.statespace.vanishing import Passages, passages
 
 NO_CLOCK = -1
 

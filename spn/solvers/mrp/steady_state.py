@@ -39,12 +39,12 @@ from spn.core.arrays import Floats, Ints, number_members, split_by_label
 from spn.core.immutable import immutable
 from spn.solvers.markov.longrun import LongRun, count_tiny_exits, long_run, restrict
 from spn.solvers.markov.stationary import TOLERANCE
-from spn.solvers.markov.transient import TAIL, UNDERFLOW
-from spn.solvers.mrp.embedding import solve_matrix_free
-from spn.solvers.mrp.renewal import Renewal, label_components, reachable
 from spn.solvers.mrp.state_space import NO_CLOCK
 from spn.statespace.components import closed, strong_components
 from spn.statespace.space import Rates, compressed
+lazy from spn.solvers.markov.transient import TAIL, UNDERFLOW
+lazy from spn.solvers.mrp.embedding import solve_matrix_free
+lazy from spn.solvers.mrp.renewal import Renewal, label_components, reachable
 
 # The explicit chain takes one pass through the subordinated chains for each start state of a
 # component, and a pass can give an entry for every state. These limit its time and its memory.

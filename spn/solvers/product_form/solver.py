@@ -45,8 +45,6 @@ from spn.core.net.model import Timed, immediate_transitions
 from spn.core.result import Estimate, Result
 from spn.solvers.base import Solver
 from spn.solvers.ctmc.queries import ROUNDING, propagate_error
-from spn.solvers.markov.gth import gth
-from spn.solvers.product_form.convolution import MAX_WORK, Convolution, Queue, work
 from spn.solvers.product_form.stations import (
     CODE,
     Chain,
@@ -55,8 +53,10 @@ from spn.solvers.product_form.stations import (
     count_markings,
     stations,
 )
-from spn.statespace.rewards import reward_value
 from spn.statespace.space import Limits, Rates
+lazy from spn.solvers.markov.gth import gth
+lazy from spn.solvers.product_form.convolution import MAX_WORK, Convolution, Queue, work
+lazy from spn.statespace.rewards import reward_value
 
 NAME = "product-form"
 

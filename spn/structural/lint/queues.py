@@ -27,8 +27,8 @@ from spn.core.net.queues import find_fifo_inputs, list_queue_rivals
 from spn.core.net.timers import find_timer_places
 from spn.core.net.token_clocks import find_clocked_places
 from spn.structural.lint.questions import MAX_NAMED, accept, add, ask
-from spn.structural.proof import prove
 from spn.structural.token_identity import is_drained, may_exceed, may_leave_tokens, may_meet
+lazy from spn.structural.proof import prove
 
 
 def check_token_order(net: Net) -> Iterator[Diagnostic]:

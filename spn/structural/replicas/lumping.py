@@ -56,13 +56,13 @@ from spn.core.net.queues import find_fifo_inputs, has_shared_queue
 from spn.core.net.token_clocks import is_ageing
 from spn.structural.bounds import bounds
 from spn.structural.replicas.counts import MAX_LOCAL, Folder, NotFoldableError, combine
-from spn.structural.replicas.fusion import map_measures
 from spn.structural.replicas.tokens import (
     MIN_ALLOWANCE,
     UNFOLDED_NODE_WORK,
     ClassCounter,
     count_replicas,
 )
+lazy from spn.structural.replicas.fusion import map_measures
 
 # A judgement. Each local state becomes a place, which slows the exploration of every marking.
 MAX_LOCAL_STATES = 100

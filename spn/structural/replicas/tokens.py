@@ -26,14 +26,14 @@ from spn.core.net.model import INPUT, Memory, Net, Timed, Transition, count_node
 from spn.core.net.queues import has_shared_queue
 from spn.structural.marked_graph import precedence_graph
 from spn.structural.replicas.counts import Folder, NotFoldableError, combine
-from spn.structural.replicas.fusion import (
+lazy from spn.structural.replicas.fusion import (
     EDIT_WORK,
     fuse_series,
     is_persistent,
     map_measures,
     simplify_average,
 )
-from spn.structural.replicas.windows import number_rounds
+lazy from spn.structural.replicas.windows import number_rounds
 
 LARGE_NET = 2000  # nodes; a smaller Markovian net is counted only for its chain, in `lumping`
 # The allowance for counting replicas is in proportion to its alternative, the written-out net.
