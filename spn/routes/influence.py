@@ -285,12 +285,26 @@ class InfluenceGraph:
 
     def can_be_undone(self, transitions: Set[int]) -> bool:
         """Return whether the tokens that some transitions take can return, and theirs can leave."""
-        refilled = self.reach([*transitions, *self.sources])
-        for i in transitions:
-            lasting = (p for p in self._changes[i] if self.saturation[p] and not self.consumers[p])
-            if any(lasting) or not self._drained[i] <= refilled:
-                return False
-        return True
+        changed = (p for i in transitions for p in self._changes[i])
+        if any(self.saturation[p] and not self.consumers[p] for p in changed):
+            return False
+        missing = {p for i in transitions for p in self._drained[i]} - self._fed_by_sources
+        # The way back is usually short, so a breadth-first search ends early even in a large net.
+        pending = list(transitions)
+        visited: set[str] = set()
+        for i in pending:  # grows during the loop
+            missing.difference_update(self._outputs[i])
+            if not missing:
+                break
+            for place in self._outputs[i]:
+                if place not in visited:
+                    visited.add(place)
+                    pending += self._needing.get(place, ())
+        return not missing
+
+    @cached_property
+    def _fed_by_sources(self) -> set[str]:
+        return self.reach(self.sources)
 
     @cached_property
     def conflicting(self) -> set[int]:

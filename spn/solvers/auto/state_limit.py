@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from spn.core import budget
 from spn.core.net.check import MAX_COUNT
-from spn.core.net.model import Net
+from spn.core.net.model import Net, cached_by_net
 from spn.solvers.ctmc.solver import CTMCSolver
 from spn.statespace.space import Limits
 from spn.structural.bounds import bounds
@@ -19,6 +19,8 @@ DEFAULT_SECONDS = 60.0
 MIN_STATES = 50_000  # cheaper than starting the simulator
 OVERESTIMATE = 10  # factor by which `estimate_markings` may exceed the limit of a promising net
 SPECULATIVE_DIVISOR = 3  # a net that is not expected to fit gets this much less time
+HOPELESS = 1e24  # estimated markings; by judgement, the estimate is rarely that far off
+USUAL_PLACES = 50  # up to which the costs above hold
 EXPLORATION_SHARE = 0.5  # of that time; the rest is for the solution
 MIN_EXPLORATION_SECONDS = 2.0
 
@@ -48,7 +50,8 @@ def state_limit(net: Net, seconds: float | None = None, phases: float = 1) -> in
     """Return the number of states that can be solved in the available time and memory.
 
     An exploration that hits the limit is wasted, so the full time is granted only to nets whose
-    invariants suggest that they fit.
+    invariants suggest that they fit. If they are very far from fitting, the limit also allows for the
+    cost of storing markings with many places.
 
     Parameters
     ----------
@@ -60,9 +63,12 @@ def state_limit(net: Net, seconds: float | None = None, phases: float = 1) -> in
         Estimated number of states per marking.
     """
     states = STATES_PER_SECOND * _or_default(seconds)
+    width = 1.0
     if not _may_fit(net, seconds, phases):
         states /= SPECULATIVE_DIVISOR
-    return int(max(MIN_STATES, min(states, Limits().memory / BYTES_PER_STATE)))
+        if estimate_markings(net) > HOPELESS:
+            width = max(1.0, len(net.places) / USUAL_PLACES)
+    return int(max(MIN_STATES, min(states, Limits().memory / BYTES_PER_STATE)) / width)
 
 
 def _or_default(seconds: float | None) -> float:
@@ -74,6 +80,7 @@ def _may_fit(net: Net, seconds: float | None, phases: float) -> bool:
     return phases <= OVERESTIMATE * states / estimate_markings(net)
 
 
+@cached_by_net
 def estimate_markings(net: Net) -> float:
     """Estimate the number of markings from place invariants; infinite if a place has no bound."""
     structure = bounds(net)
