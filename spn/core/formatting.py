@@ -185,9 +185,9 @@ def is_short(value: Exact, dimension: Dimension, digits: int = DIGITS) -> bool:
 @lru_cache(maxsize=4096)  # replicas have the same values
 def _best(value: Fraction, dimension: Dimension, digits: int) -> tuple[bool, bool, int, int, str]:
     """Return the best-ranked candidate among all units."""
-    return min(
-        _candidate(value, scale, order, digits) for order, scale in enumerate(_SCALES[dimension])
-    )
+    scales = list(enumerate(_SCALES[dimension]))
+    in_range = [(k, s) for k, s in scales if s.low <= abs(value / s.size) < s.high]
+    return min(_candidate(value, scale, order, digits) for order, scale in in_range or scales)
 
 
 def _candidate(

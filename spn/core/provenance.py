@@ -31,7 +31,7 @@ from spn.core.result import Provenance
 from spn.core.version import __version__
 
 MAX_TEXT = 200  # characters; a longer part of a serialised value is replaced by its hash
-_PLAIN = frozenset({str, int, bool, type(None)})
+_PLAIN = frozenset({str, int, float, bool, type(None)})
 
 
 def provenance(model: Model, options: Mapping[str, Any], seed: int | None = None) -> Provenance:
@@ -87,7 +87,7 @@ def _net_text(net: Net) -> str:
         for f in _equality_fields(type(records[0])) or ()
         if f.name != "arcs"
         for values in [list(map(attrgetter(f.name), records))]
-        if not all(is_unset(f, value) for value in values)
+        if not (f.metadata and all(is_unset(f, value) for value in values))
     ]
     order = [t.name for t in net.transitions], [len(t.arcs) for t in net.transitions]
     classes = net.folding.classes if net.folding else ()

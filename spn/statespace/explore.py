@@ -34,6 +34,7 @@ lazy from spn.statespace.batch import tabulate
 lazy from spn.statespace.graph import distribution_array, graph_of
 lazy from spn.statespace.rewards import Rewards, Sums, reward_value
 lazy from spn.statespace.search import Search
+lazy from spn.statespace.shapes import compile_shape
 lazy from spn.statespace.vanishing import Passages, passages
 
 # Up to this size the whole graph is kept, which also gives the number of vanishing markings.
@@ -67,16 +68,16 @@ def explore(net: Net, rewards: Sequence[Reward] = (), limits: Limits | None = No
         If the net is unbounded or exceeds the limits.
     """
     limits = limits or Limits()
-    compiled = compile_net(net, list(dict.fromkeys(rewards)))
+    compiled = compile_shape(net, rewards)
     rates = distribution_array(net)
-    full = Search(compiled, rates, limits, eliminate=False)
+    full = Search(net, compiled, rates, limits, eliminate=False)
     if not full.run(MAX_GRAPH_STATES):
-        chain = Search(compiled, rates, limits, eliminate=True)
+        chain = Search(net, compiled, rates, limits, eliminate=True)
         if chain.run():
             return _chain_of(chain, Rewards(compiled, chain.markings, rates))
         del chain
         full.run()
-    return state_space_of(compiled, graph_of(full), limits)
+    return state_space_of(net, compiled, graph_of(full), limits)
 
 
 def _chain_of(search: Search, rewards: Rewards) -> StateSpace:
@@ -105,9 +106,8 @@ def _chain_of(search: Search, rewards: Rewards) -> StateSpace:
     )
 
 
-def state_space_of(compiled: CompiledNet, graph: Graph, limits: Limits) -> StateSpace:
-    """Eliminate the vanishing markings of a reachability graph."""
-    net = compiled.net
+def state_space_of(net: Net, compiled: CompiledNet, graph: Graph, limits: Limits) -> StateSpace:
+    """Eliminate the vanishing markings of a reachability graph, for the compiled rewards."""
     r = semantics.rules(net)
     firing = [p for p in compiled.rewards if isinstance(p, FiringRate)]
     values = firing_values(r, graph, firing)
@@ -210,9 +210,8 @@ def _evaluate_in_states(
     if len(markings) > LARGE:
         return lazy
     is_small = len(markings) <= MAX_INTERPRETED
-    r = semantics.rules(compiled.net)
     return {
-        p: expression_values(r, p.value, markings)
+        p: expression_values(semantics.rules(compiled.net), p.value, markings)
         if is_small and isinstance(p, TimeAverage) and not _only_counts(p.value)
         else lazy[p]
         for p in rewards

@@ -48,7 +48,7 @@ def explore_graph(net: Net, limits: Limits) -> Graph:
     SemanticsError
         If behaviour is undefined in a reachable marking.
     """
-    search = Search(compile_net(net), distribution_array(net), limits, eliminate=False)
+    search = Search(net, compile_net(net), distribution_array(net), limits, eliminate=False)
     search.run()
     return graph_of(search)
 

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from spn.core.errors import LimitExceededError, SpnError, make_error
 from spn.core.net.semantics import Rules
+from spn.statespace.shapes import find_shape
 from spn.statespace.space import Limits
 from spn.structural.bounds import bounds
 lazy from spn.statespace.unboundedness import History, find_growth
@@ -33,7 +34,7 @@ class Watch:
     def bounds(self) -> Mapping[str, int]:
         """The structural token bound of each bounded place, computed on first use."""
         if self._token_bounds is None:
-            self._token_bounds = bounds(self.rules.net).most
+            self._token_bounds = bounds(find_shape(self.rules.net)).most
         return self._token_bounds
 
     @property

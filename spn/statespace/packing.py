@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import lru_cache
 from typing import Any
 
 import numpy as np
@@ -14,6 +15,7 @@ from spn.core.immutable import immutable
 WORD = 64
 MAX_FIELD_BITS = 63  # bits of a field: the largest int64
 ROWS = 100_000  # unpacked at a time
+MAX_UNPACKED = 5_000_000  # token counts in these rows
 CACHED_ROWS = 1 << 14  # whose columns are scanned while they are in the processor's cache
 
 
@@ -45,7 +47,11 @@ class Fields:
 
 def fields(most: Sequence[int]) -> Fields:
     """Lay out fields for token bounds below 2^63, with guard bits if they cost no word."""
-    bits = [min(MAX_FIELD_BITS, max(1, int(k).bit_length())) for k in most]
+    return _fit(tuple(min(MAX_FIELD_BITS, max(1, int(k).bit_length())) for k in most))
+
+
+@lru_cache(maxsize=16)
+def _fit(bits: tuple[int, ...]) -> Fields:
     plain = _lay_out(bits, 0)
     guarded = _lay_out(bits, 1)
     return guarded if guarded.width <= plain.width else plain
@@ -121,8 +127,9 @@ class Markings:
 
     def blocks(self) -> Iterator[tuple[int, Ints]]:
         """Yield (start index, unpacked markings) in blocks."""
-        for begin in range(0, len(self), ROWS):
-            yield begin, self[begin : begin + ROWS]
+        rows = min(ROWS, 1 + MAX_UNPACKED // max(1, self.places))
+        for begin in range(0, len(self), rows):
+            yield begin, self[begin : begin + rows]
 
     def most(self) -> Ints:
         """Return the maximum token count of each place."""

@@ -130,7 +130,7 @@ def check_small_graph(exploration: Exploration, properties: Pending) -> Findings
         budget.spend(COMPILE_WORK * len(net.transitions))
         limits = replace(exploration.limits, bounded=True)
         with suppress(SpnError):  # The full exploration reports it.
-            search = Search(compile_net(net), distribution_array(net), limits, eliminate=False)
+            search = Search(net, compile_net(net), distribution_array(net), limits, eliminate=False)
             if search.run(min(TIGHT_FROM - 1, limits.states)):
                 exploration.checker = GraphChecker(exploration.rules, graph_of(search))
     if exploration.checker is not None:

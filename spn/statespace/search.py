@@ -22,7 +22,7 @@ from spn.core.compiled.dependency import MAX_TOKENS
 from spn.core.errors import LimitExceededError, NotApplicableError, SpnError, make_error
 from spn.core.expr.nodes import has_power
 from spn.core.net import semantics
-from spn.core.net.model import Marking, initial_marking, timed_transitions
+from spn.core.net.model import Marking, Net, initial_marking, timed_transitions
 from spn.kernels import Status
 from spn.statespace.limits import Watch
 from spn.statespace.packing import Markings, fields
@@ -35,6 +35,7 @@ MIN_FIELD = 15  # tokens that every field holds at first
 MAX_LOAD_FACTOR = 0.7  # of the hash table
 MAX_STATES = 2**31 - 2  # state indices are 32-bit
 TIGHT_FROM = 3_000  # states at which fields are cut to the structural bounds
+MANY_OVERFLOWS = 4  # places whose fields are widened one by one, each by repacking all markings
 CHUNK = 1 << 22  # states hashed between checks of the time limit
 NODES_PER_WORK = 100  # places and transitions of a state that are examined in one unit of work
 FIRINGS_PER_WORK = 8
@@ -47,13 +48,14 @@ class Search:
 
     With ``eliminate`` it builds the Markov chain: states are tangible, and rows are sorted and
     merged. Otherwise it keeps every marking and labels each arc with its transition. ``rates``
-    holds each transition's exponential rate at unit speed.
+    holds each transition's exponential rate at unit speed, so ``compiled`` needs only the shape of
+    the net.
     """
 
     def __init__(
-        self, compiled: CompiledNet, rates: Floats, limits: Limits, *, eliminate: bool
+        self, net: Net, compiled: CompiledNet, rates: Floats, limits: Limits, *, eliminate: bool
     ) -> None:
-        self.net = compiled.net
+        self.net = net
         self.rates = rates
         self.rules = semantics.rules(self.net)
         self.watch = Watch(self.rules, limits)
@@ -68,6 +70,7 @@ class Search:
         self.arrays.update(weights=np.empty(MIN_CAPACITY), successors=np.empty(1024, SUCCESSOR))
         self.fields = fields([])
         self._tight = False
+        self._overflowed: set[int] = set()
         self._spent = 0
         has_cascades = eliminate and len(self.rules.timed) < len(self.net.transitions)
         self._firings_per_work = CASCADES_PER_WORK if has_cascades else FIRINGS_PER_WORK
@@ -186,14 +189,23 @@ class Search:
                 ["successors", "successor_markings"], 4 * len(self.arrays["successors"]), 0
             )
         elif status == Status.FIELD_OVERFLOW:
-            most = self.fields.most.tolist()
             progress = self.kernel.progress()
-            most[progress["overflow_place"]] = progress["overflow_tokens"]
-            self._repack(most)
+            self._widen(progress["overflow_place"], progress["overflow_tokens"])
         elif self.count >= TIGHT_FROM and not self._tight:
             self._tight = True
             seen = zip(self.net.places, self.most().tolist(), strict=True)
             self._repack([max(k, self.watch.bounds.get(place.name, 0)) for place, k in seen])
+
+    def _widen(self, place: int, tokens: int) -> None:
+        """Repack with room for more tokens. If many places overflow, all equal ones get that room."""
+        most = self.fields.most.copy()
+        self._overflowed.add(place)
+        if len(self._overflowed) > MANY_OVERFLOWS:
+            self._overflowed.clear()
+            is_open = np.array([p.name not in self.watch.bounds for p in self.net.places])
+            most[is_open & (most == most[place])] = tokens
+        most[place] = tokens
+        self._repack(most.tolist())
 
     def _bytes_each(self, names: Sequence[str]) -> float:
         slot = 8 / MAX_LOAD_FACTOR if "markings" in names else 0

@@ -208,11 +208,9 @@ def _find_cgroup_limits(root: Path, membership: Path) -> list[tuple[int, Path, t
 def _machine_memory() -> float:
     """Return the bytes available without swapping, or else half of physical memory."""
     try:
-        with open("/proc/meminfo", encoding="ascii") as lines:
-            return next(
-                float(line.split()[1]) * 1024 for line in lines if line.startswith("MemAvailable")
-            )
-    except OSError, StopIteration, ValueError:
+        with open("/proc/meminfo", "rb", buffering=0) as file:
+            return float(file.read(4096).partition(b"MemAvailable:")[2].split()[0]) * 1024
+    except OSError, IndexError, ValueError:
         pass
     try:
         return 0.5 * os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")

@@ -52,6 +52,8 @@ class Passages:
 
         A tangible state is its own only outcome. Those outcomes come first.
         """
+        if not len(self.targets):
+            return np.arange(len(states)), states, np.ones(len(states))
         direct = np.flatnonzero(self.count[states] == 0)
         via, at = ranges(self.first[states], self.count[states])
         return (

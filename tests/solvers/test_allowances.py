@@ -13,6 +13,7 @@ import spn
 from spn.core import budget
 from spn.core.measure import Average, atoms
 from spn.proofs.constant_measures import prove_value_at_firings, reduce_to_tokens
+from spn.solvers.auto import state_limit
 from spn.solvers.auto.selection import solve_exactly
 from spn.solvers.markov import reduction
 from spn.solvers.markov.jumps import build_jump_chain
@@ -154,9 +155,14 @@ def philosophers(n: int) -> spn.Model:
         }}""")
 
 
-def test_exploration_of_a_large_ring_gives_up_early() -> None:
+@pytest.mark.parametrize(
+    ("hopeless", "reason"),
+    [(state_limit.HOPELESS, "larger than the limit"), (math.inf, "takes too long to explore")],
+)
+def test_exploration_of_a_large_ring_gives_up_early(hopeless, reason, monkeypatch) -> None:
+    monkeypatch.setattr(state_limit, "HOPELESS", hopeless)
     reasons, work = count_work(lambda: solve_exactly(philosophers(100)))
-    assert "takes too long to explore" in reasons[0].message and work < 2
+    assert reason in reasons[0].message and work < 2
 
 
 def test_a_small_ring_remains_exact() -> None:

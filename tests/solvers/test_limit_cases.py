@@ -644,3 +644,21 @@ def test_undefined_measure_is_reported(method: str, measure: str) -> None:
     result = spn.solve(spn.parse(CLOSED_QUEUE + measure), method=method)
     assert math.isnan(result["x"])
     assert any("undefined" in str(note) for note in result.notes)
+
+
+def test_a_hopeless_net_with_many_places_gets_a_brief_attempt() -> None:
+    def ring(jobs):
+        return spn.parse(f"""units none  place q[i in 1..500] = if(i == 1, {jobs}, 0)
+            timed move[i in 1..500] : q[i] -> q[i mod 500 + 1] ~ exp(rate = 1) servers 1""").net
+
+    assert state_limit(ring(2)) > math.comb(501, 2)
+    assert state_limit(ring(40)) <= state_limit(ring(4)) / 10
+
+
+def test_a_net_of_a_known_shape_has_its_own_rates_and_source_locations() -> None:
+    text = """units none  place q  measure x = E(#q)
+        timed arrive : -> q ~ exp(rate = {})  timed serve : q -> ~ exp(rate = 1) servers 1"""
+    for lines, load in enumerate([0.2, 0.6]):
+        assert spn.solve(spn.parse(text.format(load)))["x"] == pytest.approx(load / (1 - load))
+        with pytest.raises(spn.AnalysisError, match=f":{lines + 2}:.*unbounded"):
+            spn.solve(spn.parse("\n" * lines + text.format(2 + load)), "ctmc")

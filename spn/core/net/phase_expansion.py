@@ -108,6 +108,8 @@ def expand(net: Net) -> Expansion:
     Raises ValueError if a distribution is not phase-type, a scale is not a positive constant, or
     the policy is ``repeat``. Solvers check this beforehand to report source locations.
     """
+    if all(map(_is_plain, net.transitions)):
+        return Expansion(net=net, completions={}, phases={})
     distributions = {t.name: phases_of(t) for t in net.transitions if isinstance(t, Timed)}
     multiphase = [
         t for t in net.transitions if isinstance(t, Timed) and len(distributions[t.name].alpha) > 1
@@ -158,6 +160,14 @@ def expand(net: Net) -> Expansion:
         owner=owner,
         steps={name: step for t in multiphase for name, step in parts[t.name].steps.items()},
     )
+
+
+def _is_plain(t: Transition) -> bool:
+    """Return whether expanding a net without phases would leave a transition as it is."""
+    if isinstance(t, Immediate):
+        return not t.resets
+    is_exponential = isinstance(t.distribution, Exponential) and t.scale is ONE
+    return is_exponential and t.memory is Memory.RESTART and not t.resets
 
 
 def skeleton(net: Net) -> Net:

@@ -65,9 +65,8 @@ def format_of(data: bytes, name: str) -> Format | None:
     """Detect the format by content, then by suffix. Return None for the model language."""
     head = data[:1024].replace(b"\0", b"").lstrip(b"\xef\xbb\xbf\xfe\xff \t\r\n")
     by_content = next((f for f in FORMATS if re.match(f.signature, head, re.DOTALL)), None)
-    return by_content or next(
-        (f for f in FORMATS if PurePath(name).suffix.lower() in f.suffixes), None
-    )
+    suffix = PurePath(name).suffix.lower()
+    return by_content or next((f for f in FORMATS if suffix in f.suffixes), None)
 
 
 def as_bytes(text: str) -> bytes:

@@ -9,6 +9,7 @@ from spn.core import budget
 from spn.core.net.check import MAX_COUNT
 from spn.core.net.model import Net, cached_by_net
 from spn.solvers.ctmc.solver import CTMCSolver
+from spn.statespace.shapes import find_shape
 from spn.statespace.space import Limits
 from spn.structural.bounds import bounds
 
@@ -42,6 +43,7 @@ class SpeculativeCTMCSolver(CTMCSolver):
 def limit_chain_solver(net: Net, phases: float) -> CTMCSolver:
     """Return the CTMC method with the limits for a net that has `phases` states per marking."""
     seconds = budget.granted() / 2
+    net = find_shape(net)  # Its bounds may be known already.
     solver_type = CTMCSolver if _may_fit(net, seconds, phases) else SpeculativeCTMCSolver
     return solver_type(max_states=state_limit(net, seconds, phases))
 

@@ -44,6 +44,7 @@ from spn.structural.bounds import bounds
 lazy from spn.core.net.general_clock import general_transitions
 lazy from spn.core.net.tagged import ignores_later_arrivals
 lazy from spn.statespace.growth import name_places
+lazy from spn.statespace.shapes import find_shape
 
 UNBOUNDED = "E0600"
 TOO_MANY_STATES = "E0602"
@@ -131,7 +132,7 @@ def solve(solver: Solver, model: Model, precision: float | None = None) -> Resul
 
 
 def _list_open_places(net: Net) -> list[str]:
-    bounded = bounds(net).most
+    bounded = bounds(find_shape(net)).most
     return [p.name for p in net.places if p.name not in bounded]
 
 

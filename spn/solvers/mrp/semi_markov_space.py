@@ -177,7 +177,10 @@ class _ProcessBuilder:
         changed = replace(graph, weight=weight)
         return SemiMarkov(
             space=state_space_of(
-                compile_net(self.plain, list(dict.fromkeys(requested))), changed, self.limits
+                self.plain,
+                compile_net(self.plain, list(dict.fromkeys(requested))),
+                changed,
+                self.limits,
             ),
             races=tuple(races),
             error=error,
