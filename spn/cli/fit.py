@@ -21,7 +21,6 @@ from spn.core.table import Align, Column, Table
 from spn.lang.distribution_files import FILE_OPTIONS
 from spn.traces.fitting import Bootstrap, Fit, bootstrap, durations, fit_file
 from spn.traces.fitting.inputs import has_one_duration, read_named, require_durations
-from spn.traces.fitting.result import MAX_LITERAL
 from spn.traces.fitting.select import RANKED_FAMILIES
 from spn.traces.records import Trace
 from spn.traces.statistics import duration_statistics, statistics_table
@@ -95,11 +94,11 @@ class FitDurations(TableCommand):
                 if trace.is_table() and not (self.column or len(trace.mark_number)):
                     help += "; if the names only label the rows, name the durations with --column"
                 raise make_error(DataError, "E0804", message, help=help)
-        fit = fit_file(
-            path, every=True, **self.values("name", "mark", *FIT_OPTIONS), **self.reader_options()
-        )
-        data = fit.to_dict()
-        blocks = list(self._describe(fit))
+        options = self.values("name", "mark", *FIT_OPTIONS) | self.reader_options()
+        # The tests of the other families take most of the time, and the summary does not show them.
+        fit = fit_file(path, every=self.verbose or self.json, **options)
+        data = fit.to_dict() if self.json else {}
+        blocks = [] if self.json else list(self._describe(fit))
         if self.bootstrap is not None:
             data["bootstrap"], table = _summarise_bootstrap(
                 bootstrap(fit, self._sample(fit), self.bootstrap)
@@ -130,7 +129,7 @@ class FitDurations(TableCommand):
         options = {name: value for name, value in options.items() if name in self.typed}
         arguments = [f'"{self.file}"', *(f'{n} = "{value}"' for n, value in options.items())]
         is_quotable = all(text.count('"') == 2 for text in arguments)
-        if len(fit.literal()) > MAX_LITERAL and is_quotable:
+        if fit.is_long() and is_quotable:
             return fit.describe_as(f"fit({', '.join(arguments)})", self.verbose)
         return fit.blocks(self.verbose)
 

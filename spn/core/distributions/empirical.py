@@ -6,7 +6,7 @@ import math
 from bisect import bisect_right
 from collections.abc import Sequence
 from dataclasses import field
-from itertools import accumulate, repeat
+from itertools import compress
 from typing import ClassVar
 
 import numpy as np
@@ -55,21 +55,24 @@ class Empirical(Distribution):
     family: ClassVar[str] = "empirical"
 
     def __post_init__(self) -> None:
-        merged = _merge_duplicates(self.values, self.weights)
-        total = math.fsum(merged.values())
+        values, floats, weights = _merge_duplicates(self.values, self.weights)
+        total = math.fsum(weights.tolist())
         if total <= 0:
             raise ValueError("the weights of empirical sum to 0")
-        support = {v: w for v, w in merged.items() if w > 0}
-        sums = [s / total for s in accumulate(support.values())]
+        is_possible = weights > 0
+        floats, weights = floats[is_possible], weights[is_possible]
+        shares = weights / total
         assign(
             self,
-            values=tuple(support),
-            weights=tuple(w / total for w in support.values()),
-            sums=(*sums[:-1], 1.0),
+            values=tuple(compress(values, is_possible.tolist())),
+            weights=tuple(shares.tolist()),
+            sums=(*(np.cumsum(weights[:-1]) / total).tolist(), 1.0),
+        )
+        mean = math.fsum((shares * floats).tolist())
+        variance = math.fsum(
+            w * (v - mean) ** 2 for v, w in zip(floats.tolist(), self.weights, strict=True)
         )
         atoms = tuple(zip(self.values, self.weights, strict=True))
-        mean = math.fsum(w * float(v) for v, w in atoms)
-        variance = math.fsum(w * (float(v) - mean) ** 2 for v, w in atoms)
         assign(self, _atoms=atoms, _moments=(mean, variance))
 
     def __hash__(self) -> int:
@@ -127,20 +130,26 @@ class Empirical(Distribution):
         return np.array(self.values, dtype=float)
 
 
-def _merge_duplicates(values: Sequence[Exact], weights: Sequence[float]) -> dict[Exact, float]:
-    """Return the total weight of each distinct value, in ascending order of value."""
+def _merge_duplicates(
+    values: Sequence[Exact], weights: Sequence[float]
+) -> tuple[list[Exact], Floats, Floats]:
+    """Return the distinct values in ascending order, their floats, and the total weight of each."""
     if not values:
         raise ValueError("empirical needs at least one value")
     if weights and len(weights) != len(values):
         raise ValueError(f"empirical has {len(values)} values but {len(weights)} weights")
-    merged: dict[Exact, float] = {}
-    for value, weight in sorted(
-        zip(values, weights or repeat(1.0), strict=False), key=lambda pair: float(pair[0])
-    ):
-        budget.check()
-        not_negative("a value of empirical", value)
-        merged[value] = merged.get(value, 0.0) + not_negative("a weight", weight)
-    return merged
+    budget.check()
+    floats = [not_negative("a value of empirical", value) for value in values]
+    shares = [not_negative("a weight", weight) for weight in weights] or [1.0] * len(values)
+    # A pair of integers is hashed much faster than a fraction.
+    first: dict[tuple[int, int], int] = {}
+    totals: dict[int, float] = {}
+    for i in sorted(range(len(values)), key=floats.__getitem__):
+        k = first.setdefault(values[i].as_integer_ratio(), i)
+        totals[k] = totals.get(k, 0.0) + shares[i]
+    budget.check()
+    distinct = [values[k] for k in totals]
+    return distinct, np.array([floats[k] for k in totals]), np.array([*totals.values()])
 
 
 def _build(arguments: Arguments) -> Empirical:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterator
 from dataclasses import field, replace
+from decimal import Decimal
 from enum import StrEnum
 from fractions import Fraction
 from functools import wraps
@@ -237,7 +238,7 @@ def as_node(value: Operand) -> Node:
 def exact(value: float | int | Fraction) -> Exact:
     """Convert a number to the decimal fraction it prints as; inf and NaN stay floats."""
     if isinstance(value, float):
-        return Fraction(repr(float(value))) if math.isfinite(value) else value
+        return Fraction(Decimal(repr(float(value)))) if math.isfinite(value) else value
     return value if type(value) is Fraction else Fraction(value)
 
 

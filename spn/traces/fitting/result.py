@@ -129,6 +129,12 @@ class Fit(Tabular):
         """Return full-precision model text, such as ``lognormal(mean=0.18 s, cv=0.08)``."""
         return self.distribution.literal("s")
 
+    def is_long(self) -> bool:
+        """Return whether the :meth:`literal` is too long to print."""
+        # Formatting every duration of a large sample would take longer than fitting it.
+        n_values = len(self.distribution.atoms() or ())
+        return n_values > MAX_LITERAL or len(self.literal()) > MAX_LITERAL
+
     def schedule(self) -> str:
         """Return model text for arrivals at the ``hourly_rates``, or "" if there are none."""
         return "\n".join(write_schedule(self.hourly_rates)) if self.hourly_rates else ""
@@ -209,7 +215,7 @@ class Fit(Tabular):
         digits = SHORT_DIGITS
         if 0 < self.cv < 0.01:  # The ends of a narrow range differ only in later digits.
             digits -= math.ceil(math.log10(self.cv))
-        if len(self.literal()) > MAX_LITERAL:
+        if self.is_long():
             return _format_distribution(self.distribution, digits)
         return self.distribution.spelling(Style(unit="s", digits=digits, is_source=True))
 

@@ -770,7 +770,7 @@ def _without_density(
         log_likelihood=math.nan,
         aicc=math.nan,
         bic=math.nan,
-        ks=0.0 if constant else _step_distance(distribution, x),
+        ks=0.0 if constant or name == "empirical" else _step_distance(distribution, x),
         p_value=None,
         criterion=options.criterion if candidates else "",
         reason=reason,
