@@ -168,6 +168,8 @@ _COMPOUND_TIME: Final = re.compile(
     r"(?<![\w.,])(?:(\d+) ?h ?)?(\d+) ?m(?:in)? ?(\d+(?:\.\d+)?) ?s(?:ec(?:onds?)?)?\b|"
     r"(?<![\d:])(\d):(\d\d):(\d\d\.\d+)"  # a timedelta
 )
+# Most lines fail this test, which is ten times faster.
+_COMPOUND_HINT: Final = re.compile(r"m(?:in)? ?\d|:\d\d\.\d")
 _NUMBER_PATTERN: Final = re.compile(NUMBER, re.IGNORECASE)
 _COUNT: Final = r"""s?["' :=#\[]*{step}(?![.,]\d| ?(?:[mu]?s|k)\b)"""
 STEP_NUMBER: Final = compile_pattern(
@@ -213,7 +215,7 @@ def compile_user_pattern(pattern: str) -> re.Pattern[str]:
 
 def match_line(raw: str, pattern: re.Pattern[str] | None) -> Iterator[tuple[Timer, dict[str, str]]]:
     """Yield each timer of a line with its fields. Only a pattern can select an evaluation."""
-    text = _COMPOUND_TIME.sub(_as_seconds, raw)
+    text = _COMPOUND_TIME.sub(_as_seconds, raw) if _COMPOUND_HINT.search(raw) else raw
     named_counter = _BATCH_RANGE.search(text) or STEP_NUMBER.search(text)
     named_counter = named_counter or _BATCH_NUMBER.search(text)
     counter = named_counter or _FRACTION.search(text)

@@ -12,6 +12,7 @@ MAX_LINE_LENGTH: Final = 2000  # the rest of a line is ignored
 _DOCKER_RECORD: Final = '{"log":'
 # Editors and pagers show the escape character as ^[, and a web page may lose it.
 _CONTROL: Final = re.compile(r"(?:\x1b|\^\[|\ufffd)\[[\d;?]*[A-Za-z]|\[[\d;]+m|(?:\x08|\^H)+")
+_CONTROL_HINT: Final = re.compile(r"\x1b|\^|\ufffd|\x08|\[[\d;]+m")  # which is faster to search for
 # A carriage return as they show it, or the end of a bar that has lost it.
 _REDRAW: Final = re.compile(r"\^M|(?<=[\]])(?=[^\[\]]{0,40}\d%\|)")
 
@@ -28,7 +29,9 @@ def clean_lines(lines: Iterable[str]) -> Iterator[str]:
         if "^M" in line or line.count("%|") > 1:
             states = [piece for state in states for piece in _REDRAW.split(state)]
         for state in states:
-            yield _CONTROL.sub("", state[:MAX_LINE_LENGTH]).replace("\xa0", " ").rstrip()
+            text = state[:MAX_LINE_LENGTH]
+            text = _CONTROL.sub("", text) if _CONTROL_HINT.search(text) else text
+            yield text.replace("\xa0", " ").rstrip()
 
 
 def _unwrap(record: str) -> list[str]:

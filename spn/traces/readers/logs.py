@@ -46,6 +46,7 @@ _WORK_RATES = (
     re.compile(rf"(?P<name>{WORK_RATE}[\w/]*)[\"' :=]+{_NUMBER}", re.IGNORECASE),
     re.compile(rf"{_NUMBER} ?(?P<name>{WORK_RATE}[\w/]*)(?![\w/]*[\"' ]*[:=])", re.IGNORECASE),
 )
+_PER_SECOND = re.compile(r"/[ _]?s|per[ _]?s|tps")  # part of every such rate, and faster to find
 
 
 class _Content(NamedTuple):
@@ -131,7 +132,9 @@ def _read_rates(series: Series) -> dict[str, list[float]]:
     """
     cells = defaultdict(list)
     for line in series.lines[:EXAMINED_ROWS]:
-        for side, pattern in enumerate(_WORK_RATES):
+        for side, pattern in enumerate(
+            _WORK_RATES if _PER_SECOND.search(line.text.lower()) else ()
+        ):
             for match in pattern.finditer(line.text):
                 value = parse_number(match["value"].rstrip(",."))
                 cells[f"{match['name']} {side}"].append(str(value))

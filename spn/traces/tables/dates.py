@@ -31,6 +31,10 @@ _MICROSECOND = timedelta(microseconds=1)
 _MEANINGS = {"dmy": "day/month/year", "mdy": "month/day/year", "ymd": "year/month/day"}
 _OFFSET = re.compile(r"([+-])(\d\d?):?(\d\d)?")
 _UTC_NAMES = ("Z", "UTC", "GMT")
+_LOCAL_TIMES = re.compile(
+    r"(?:(?:(?:19|20)\d\d-\d\d-\d\d[ T]\d\d:\d\d(?::\d\d(?:\.\d{1,6})?)?)?\n)*+", re.ASCII
+)
+_MAX_CLOCKS = 1 << 17  # more than the seconds of a day
 
 
 def derive_from_dates(columns: Sequence[Series], derive: Callable[..., Ints]) -> list[Ints]:
@@ -56,12 +60,14 @@ def _list_orders(columns: Sequence[Series]) -> tuple[list[str], tuple[Series, in
     if order := columns[0].sheet.options.get("dates"):
         return [order], None
     dates: dict[tuple[str, ...], tuple[Series, int]] = {}
+    known = set()
     for series in columns:
         for row, text in enumerate(series.texts):
-            if text[4:5] != "-" or not text[:4].isdigit():
+            if (text[4:5] != "-" or not text[:4].isdigit()) and text.partition(" ")[0] not in known:
                 match = NUMERIC_DATE.search(text)
                 if match and len(match[1]) < 4:
                     dates.setdefault(match.groups(), (series, row))
+                    known.add(match[0])
     if not dates:
         return ["ymd"], None
     first, marks, second, third = (set(fields) for fields in zip(*dates, strict=True))
@@ -95,8 +101,13 @@ class _DateReader:
     def __init__(self, order: str) -> None:
         self.order = order
         self.zones: dict[str, str] = {}  # the first cell in each; offsets count as UTC
+        # A day and a time of day recur much more often than the two together.
+        self.days: dict[str, int] = {}
+        self.clocks: dict[str, tuple[int, str]] = {}
 
     def read(self, series: Series) -> Ints:
+        if (plain := self._read_plain(series.texts)) is not None:
+            return plain
         times = []
         for row, text in enumerate(series.texts):
             if text in MISSING:
@@ -121,11 +132,30 @@ class _DateReader:
             times.append(time)
         return np.array(times, dtype=np.int64)
 
+    def _read_plain(self, texts: Sequence[str]) -> Ints | None:
+        """Convert a whole column at once, if it has only valid local times in ISO 8601."""
+        if self.zones.keys() - {""} or not _LOCAL_TIMES.fullmatch("\n".join([*texts, ""])):
+            return None
+        try:
+            times = np.array(texts, dtype="datetime64[ns]")
+        except ValueError:
+            return None
+        if first := next(filter(None, texts), ""):
+            self.zones.setdefault("", first)
+        return np.where(np.isnat(times), NO_TIME, times.astype(np.int64))
+
     def _parse(self, text: str) -> tuple[int, str]:
+        day, _, clock = text.partition(" ")
+        if day in self.days and (known := self.clocks.get(clock)):
+            return self.days[day] + known[0], known[1]
         try:
             moment = datetime.fromisoformat(text)
         except ValueError:
-            return self._parse_freely(text)
+            time, zone = self._parse_freely(text)
+            if len(self.clocks) < _MAX_CLOCKS and NUMERIC_DATE.fullmatch(day):
+                self.days[day] = _parse_day(day, self.order)
+                self.clocks[clock] = time - self.days[day], zone
+            return time, zone
         epoch, zone = (_EPOCH_IN_UTC, "UTC") if moment.tzinfo else (_EPOCH, "")
         return (moment - epoch) // _MICROSECOND * 1000, zone
 
@@ -140,7 +170,7 @@ class _DateReader:
         return start, "UTC" if time["zone"] in _UTC_NAMES else time["zone"] or ""
 
 
-@lru_cache(maxsize=1 << 17)
+@lru_cache(maxsize=_MAX_CLOCKS)
 def _parse_time_of_day(text: str) -> int:
     clock = CLOCK.fullmatch(text)
     if clock is None or int(clock["first"]) > 24:

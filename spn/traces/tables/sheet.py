@@ -28,6 +28,9 @@ _STATISTIC = re.compile(
     r"p(25|50|75|90|95|99))( time| duration)?:?"
 )
 _SUMMARY = re.compile(r"(?i)((grand )?totals?|sum|mean|average|avg|median)\b")  # and further words
+_ANY_SUMMARY = re.compile(
+    "|".join(form.pattern.removeprefix("(?i)") for form in (_TOTAL, _STATISTIC, _SUMMARY)), re.I
+)
 _UNIT_CELL = re.compile(r"[\[(]?(?:in )?(.*?)[\])]?")
 _CLOCK_UNIT = re.compile(r"h*:?m+(:s+)?")
 _LONGEST_UNIT = 10  # characters
@@ -203,21 +206,35 @@ class _RowCleaner:
 
     def clean(self, rows: Iterable[Row]) -> Iterator[Row]:
         width = self.width
+        has_values = not self.has_names
+        has_plain_names = not (self.margin or self.is_numbered)
+        doubtful = {"", *(cells[0] for cells in self.above)}
         held: list[Row] = []  # These are summaries, if no row of data follows.
-        for line, cells in rows:
-            if len(cells) == width and cells[0][:1].isdigit() and not self.has_names:
-                row = line, cells
+        for row in rows:
+            line, cells = row
+            label = cells[0]
+            # Nearly all rows are plainly data, and skip the slower checks.
+            if len(cells) == width and (
+                (has_values and label[:1].isdigit())
+                or (
+                    has_plain_names
+                    and label not in doubtful
+                    and (cells[-1] or " " not in label)
+                    and not _ANY_SUMMARY.match(label)
+                )
+            ):
+                kept = row
             elif self._keeps(line, cells):
-                row = line, (cells + [""] * width)[self.margin : width]
-                if self.has_labels and self._may_be_summary(row[1]):
-                    held.append(row)
+                kept = line, (cells + [""] * width)[self.margin : width]
+                if self.has_labels and self._may_be_summary(kept[1]):
+                    held.append(kept)
                     continue
             else:
                 continue
             if held:
                 yield from held
                 held.clear()
-            yield row
+            yield kept
         for row in held:
             self._leave_out("summary row", *row)
 
