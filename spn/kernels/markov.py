@@ -23,38 +23,51 @@ def compress_rates(
 ) -> None:
     """Write the rows for positive triplets off the diagonal, with one sum for each target.
 
-    Two counting sorts, by column and then by row, take linear time. ``indptr`` is zero on entry.
+    Each triplet is inserted into its sorted row. That would take quadratic time in a long row, so the
+    triplets are then sorted by column first. ``indptr`` is zero on entry.
     """
     n = len(indptr) - 1
     arena = Arena()
     cursor = cast(pointer[Index], arena.allocate(n + 1, sizeof(Index)))
-    order = cast(pointer[Index], arena.allocate(len(rows), sizeof(Index)))
+    has_long_row: bint = False
     with nogil:
         for p in range(len(rows)):
-            cursor[columns[p] + 1] += 1
             indptr[rows[p] + 1] += 1
         for i in range(n):
-            cursor[i + 1] += cursor[i]
+            has_long_row |= indptr[i + 1] > 64
             indptr[i + 1] += indptr[i]
-        for p in range(len(rows)):
-            poll_signals(p)
-            order[cursor[columns[p]]] = p
-            cursor[columns[p]] += 1
+    order = cast(pointer[Index], arena.allocate(len(rows) if has_long_row else 0, sizeof(Index)))
+    with nogil:
+        if has_long_row:
+            for p in range(len(rows)):
+                cursor[columns[p] + 1] += 1
+            for i in range(n):
+                cursor[i + 1] += cursor[i]
+            for p in range(len(rows)):
+                poll_signals(p)
+                order[cursor[columns[p]]] = p
+                cursor[columns[p]] += 1
         for i in range(n):
             cursor[i] = indptr[i]
         for p in range(len(rows)):
             poll_signals(p)
-            triplet: Index = order[p]
+            triplet: Index = order[p] if has_long_row else p
             row: Index = rows[triplet]
-            if row == columns[triplet] or not values[triplet] > 0.0:
+            column: Index = columns[triplet]
+            if row == column or not values[triplet] > 0.0:
                 continue
             at: Index = cursor[row]
-            if at > indptr[row] and targets[at - 1] == columns[triplet]:
+            while at > indptr[row] and targets[at - 1] > column:
+                at -= 1
+            if at > indptr[row] and targets[at - 1] == column:
                 sums[at - 1] += values[triplet]
-            else:
-                targets[at] = columns[triplet]
-                sums[at] = values[triplet]
-                cursor[row] += 1
+                continue
+            for k in range(cursor[row], at, -1):
+                targets[k] = targets[k - 1]
+                sums[k] = sums[k - 1]
+            targets[at] = column
+            sums[at] = values[triplet]
+            cursor[row] += 1
         used: Index = 0
         for i in range(n):
             begin: Index = indptr[i]

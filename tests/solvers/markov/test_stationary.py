@@ -291,10 +291,11 @@ def test_a_long_queue_is_eliminated_in_its_band(load):
     assert solution.pi == pytest.approx(expected / expected.sum(), rel=1e-11, abs=1e-300)
 
 
-def test_triplets_are_sorted_and_summed():
+@pytest.mark.parametrize("count", [600, 4000], ids=["short rows", "long rows"])
+def test_triplets_are_sorted_and_summed(count):
     rng = np.random.default_rng(1)
-    rows, columns = rng.integers(30, size=(2, 2000))
-    values = rng.integers(3, size=2000).astype(float)
+    rows, columns = rng.integers(30, size=(2, count))
+    values = rng.integers(3, size=count).astype(float)
     expected = np.zeros((30, 30))
     np.add.at(expected, (rows, columns), values)
     np.fill_diagonal(expected, 0)
