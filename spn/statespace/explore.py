@@ -222,7 +222,7 @@ def _only_counts(node: Node) -> bool:
     """Return whether an expression only adds and compares token counts, which floats do exactly."""
     match node:
         case Number(value=number):
-            return abs(number) <= MAX_TOKENS and number == int(number)
+            return -MAX_TOKENS <= number <= MAX_TOKENS and number == int(number)
         case Binary(op=op) if op in COMPARISONS or op in EXACT_OPERATORS:
             return all(map(_only_counts, children(node)))
     return isinstance(node, Tokens)

@@ -13,6 +13,7 @@ from spn.core.net.model import (
     Immediate,
     Net,
     Place,
+    Timed,
     Transition,
     collect_names,
     find_capacities,
@@ -108,7 +109,7 @@ def _is_waiting_line(net: Net, first: str, second: str) -> bool:
     """
     source = next(t for t in net.transitions if t.name == first)
     others = [t for t in net.transitions if t is not source]
-    if net.links or source.resets or getattr(source, "timer", ""):
+    if net.links or source.resets or (isinstance(source, Timed) and source.timer):
         return False
     touched = {arc.place for arc in source.arcs}
     if any(places_of(e) & touched for t in others for e in list_expressions(t)):
