@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Container, Iterable, Iterator, Set
+from collections.abc import Container, Iterable, Iterator, Mapping, Set
 from functools import cached_property
 from typing import Literal
 
@@ -26,6 +26,7 @@ from spn.core.expr.nodes import (
     COMPARISONS,
     ONE,
     Binary,
+    BinaryOp,
     Call,
     Function,
     Node,
@@ -120,6 +121,28 @@ def _rises_linearly(node: Node) -> bool:
     return form is not None and all(weight >= 0 for weight in form[0].values())
 
 
+def _rises(node: Node) -> bool:
+    """Return whether an expression is evidently non-negative, and never falls with more tokens."""
+    match node:
+        case Binary(op=BinaryOp.ADD | BinaryOp.MUL) | Call(function=Function.MAX | Function.SQRT):
+            return all(map(_rises, children(node)))
+        case Binary(op=BinaryOp.DIV | BinaryOp.POW, left=left, right=Number(value=value)):
+            return value > 0 and _rises(left)
+        case Number(value=value):
+            return value >= 0
+    return isinstance(node, Tokens)
+
+
+def _falls(node: Node) -> bool:
+    """Return the same for an expression that never rises, such as ``1 / (1 + #queue / 100)``."""
+    match node:
+        case Binary(op=BinaryOp.DIV, left=left, right=right):
+            return _falls(left) and _rises(right)
+        case Binary(op=BinaryOp.ADD | BinaryOp.MUL):
+            return all(map(_falls, children(node)))
+    return isinstance(node, Number) and node.value >= 0
+
+
 def find_thresholds(net: Net) -> Iterator[Node]:
     """Yield the conditions, such as ``#queue < 40``, at which timed transitions change behaviour."""
     for transition in timed_transitions(net):
@@ -144,6 +167,8 @@ class InfluenceGraph:
         behaviour; infinite if there is no such count.
     linear_above : dict of str to float
         The same count, except that further tokens may raise rates in proportion.
+    slowing_above : dict of str to float
+        The same count, except that further tokens may slow down the transitions that take them.
     consumers : dict of str to list of int
         For each place, the transitions that can lower its token count.
     sources : list of int
@@ -156,6 +181,7 @@ class InfluenceGraph:
         capped = frozenset(find_capacities(net))
         self.saturation = {p.name: math.inf if p.name in capped else 0.0 for p in net.places}
         self.linear_above = dict(self.saturation)
+        self.slowing_above = dict(self.saturation)
         # Who needs tokens in each place, how many places each transition needs, and what it fills.
         self._needing: dict[str, list[int]] = defaultdict(list)
         self._needs: list[int] = []
@@ -189,9 +215,8 @@ class InfluenceGraph:
             )
             # Three servers that take 2 tokens each are saturated at 6. A multiplicity that depends
             # on the marking is 0 here, and may use any number of tokens.
-            self.saturation[arc.place] = max(
-                self.saturation[arc.place], (multiplicity or math.inf) * servers
-            )
+            for limits in (self.saturation, self.slowing_above):
+                limits[arc.place] = max(limits[arc.place], (multiplicity or math.inf) * servers)
             limit = (multiplicity or math.inf) * (servers if servers < math.inf else 1)
             self.linear_above[arc.place] = max(self.linear_above[arc.place], limit)
             if multiplicity and arc.kind in NEEDS:
@@ -202,7 +227,7 @@ class InfluenceGraph:
             self._needing[place].append(index)
 
     def _add_influences(
-        self, transition: Transition, changes: Iterable[str], capped: frozenset[str]
+        self, transition: Transition, changes: Mapping[str, int | None], capped: frozenset[str]
     ) -> None:
         node: Element = ("transition", transition.name)
         influences = self._influences[node]
@@ -230,6 +255,9 @@ class InfluenceGraph:
                     self.saturation[name] = max(self.saturation[name], limit)
                     if not (is_speed and _rises_linearly(expression)):
                         self.linear_above[name] = max(self.linear_above[name], limit)
+                    is_taken = (changes.get(name) or 0) < 0
+                    if not (is_speed and is_taken and _falls(expression)):
+                        self.slowing_above[name] = max(self.slowing_above[name], limit)
 
     def cone(self, elements: Iterable[Element]) -> set[Element]:
         """Return the cone of influence: the given elements and all that can affect them."""

@@ -231,3 +231,11 @@ def test_growth_that_slows_down_later_is_no_runaway():
         timed split : ?q -> q ~ exp(rate = #q) servers 1
         timed die : q -> ~ exp(rate = #q^2 / 3000000) servers 1""")
     assert not spn.simulate(model, seed=1, n_jobs=1, max_firings=8_000_000).growing_places
+
+
+def test_a_server_that_slows_down_under_overload_is_given_up():
+    text = ARRIVALS + "timed serve : q -> ~ exp(rate = 1 / (1 + #q / 100)) servers 1"
+    result = spn.simulate(spn.parse(text), seed=1, n_jobs=1, max_firings=50_000_000)
+    assert not math.isfinite(result["length"])
+    assert result.measures["served"].is_provisional
+    assert result.details["firings"] < 15_000_000

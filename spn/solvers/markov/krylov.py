@@ -123,7 +123,8 @@ def correct_solution(system: System, solution: Solution) -> Solution:
 
     jumps = system.jumps
     flow = solution.pi * jumps.exits
-    residual: Floats = csr_array((jumps.values, jumps.sources, jumps.starts)) @ flow - flow
+    inflow = csr_array((jumps.values, jumps.sources, jumps.starts)) @ flow
+    residual = np.asarray(inflow, dtype=np.float64) - flow
     # The system is solvable only if the residual sums to 0. The largest flow absorbs the rounding.
     residual[np.argmax(flow)] -= residual.sum()
     correction, _, _ = refine_with_fallback(system, residual, residual, CORRECTION_TOLERANCE)

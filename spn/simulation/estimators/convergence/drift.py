@@ -8,7 +8,8 @@ The test is von Neumann's ratio of the mean squared successive difference to the
 about 2 (1 - r) for the lag-1 autocorrelation r. It is applied to the mean token counts of
 consecutive parts of each run. A place is *saturated* if it holds so many tokens that further ones
 change no transition's behaviour, like the queue of an overloaded server. It *runs away* if its tokens
-bring further ones ever faster, like a queue whose waiting requests are retried.
+bring further ones ever faster, like a queue whose waiting requests are retried. It
+*thrashes* if they only slow down its own servers.
 """
 
 from __future__ import annotations
@@ -80,7 +81,9 @@ def check_drift(
     if is_growing.any():
         is_congested |= _find_congested(facts, counters, sum(run.duration for run in runs))
     is_runaway = is_growing & np.any([_find_accelerating(facts, run) for run in runs], axis=0)
-    is_saturated |= is_congested | is_runaway
+    is_slowing = min_tokens.min(axis=0) > list(facts.graph.slowing_above.values())
+    changes_rates = is_runaway | (is_slowing & ~is_saturated)
+    is_saturated |= is_congested | changes_rates
     # A trend may end when some place runs empty or reaches a threshold.
     may_end = (is_shrinking | (is_growing & ~is_saturated)).any()
     is_lasting = not may_end and sum(run.firings.sum() for run in runs) >= LONG_RUN
@@ -103,8 +106,8 @@ def check_drift(
             is_permanent = kind is NoteKind.DRIFT and is_lasting and not awaits_event
             if is_permanent and _rises_clearly(p, runs):
                 kind = NoteKind.NO_STEADY_STATE
-            # Unless further tokens raise a rate, only the measures of this place are undefined.
-            undefined = measures if is_runaway[p] else direct_measures
+            # Unless further tokens change a rate, only the measures of this place are undefined.
+            undefined = measures if changes_rates[p] else direct_measures
             severity = Severity.UNRESOLVABLE if is_lasting else Severity.UNSAMPLED
             yield Problem(severity, message, undefined, math.inf, kind=kind, subjects=(name,))
             is_large = sum(run.marking[p] for run in runs) > MAX_TRANSFERS
