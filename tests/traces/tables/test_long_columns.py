@@ -46,3 +46,14 @@ def test_one_bad_cell_is_named(tmp_path, closed, problem):
     write_tickets(path, "%Y-%m-%d %H:%M", f"T-300,2026-06-01 10:00,{closed}")
     with pytest.raises(spn.DataError, match=f"line 302.*{problem}"):
         fit(path)
+
+
+@pytest.mark.parametrize("extra", [0, 0.25])
+def test_a_frame_with_a_missing_time(tmp_path, extra):
+    pandas = pytest.importorskip("pandas")
+    path = tmp_path / "tickets.csv"
+    mean = write_tickets(path, "%Y-%m-%d %H:%M", "T-300,2026-06-01 10:00,")
+    frame = pandas.read_csv(path, parse_dates=["Opened", "Closed"])
+    frame["Closed"] += timedelta(seconds=extra)
+    result = fit(frame)
+    assert (result.n, result.mean) == (300, pytest.approx(mean + extra, rel=1e-12))
