@@ -22,25 +22,23 @@ from fractions import Fraction
 from itertools import product as combinations
 
 from spn.core import budget
-from spn.core.errors import SpnError
 from spn.core.expr.evaluate import fold
 from spn.core.expr.linear import add_forms, linear_form, scale_form
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Unary, UnaryOp, places_of
 from spn.core.expr.text import name
 from spn.core.grouping import index_items, sum_pairs
 from spn.core.immutable import immutable
-from spn.core.net.bounded_search import visit_markings
-from spn.core.net.model import Marking, Net, cached_by_net, place_index
-from spn.structural.algebra import product
+from spn.core.net.model import Net, cached_by_net, place_index
+from spn.structural.algebra import StepLimitError, product
 from spn.structural.bounds import Bounds, bounds
 from spn.structural.incidence import Incidence, Vector, incidence
-from spn.structural.lp import MAX_WORK, integer_candidates, minimum
+from spn.structural.lp import MAX_WORK, ExactSimplex, integer_candidates, minimum
 from spn.structural.marked_graph import precedence_graph
 
 MAX_SYSTEMS = 64
 MAX_TERMS = 12  # shown of an invariant
 MAX_MARKED_GRAPH = 100  # places up to which its invariants are listed
-MAX_SAMPLED = 30  # transitions of a net in which a counterexample is sought first
+MAX_EXACT = 50  # nodes, up to which a program in fractions takes a few milliseconds
 MAX_SIZE = 4_000  # places; of a larger net, only those nearest to the condition are used
 
 
@@ -91,7 +89,7 @@ def _prove(net: Net, condition: Node) -> str | None:
     proof: dict[str, None] = {}
     for system in systems:
         budget.spend(10 * len(matrix.places))
-        reasons = _refute(net, matrix, token_bounds, system)
+        reasons = _refute(matrix, token_bounds, system)
         if reasons is None:
             return None
         proof.update(dict.fromkeys(reasons))
@@ -133,7 +131,7 @@ def is_conserved(matrix: Incidence, weights: Mapping[str, Fraction]) -> bool:
 # --- certificates ---------------------------------------------------------------------------------
 
 
-def _refute(net: Net, matrix: Incidence, token_bounds: Bounds, system: System) -> list[str] | None:
+def _refute(matrix: Incidence, token_bounds: Bounds, system: System) -> list[str] | None:
     """Describe the invariants that contradict a system, or return None."""
     limits = {
         i: token_bounds.most[p] for i, p in enumerate(matrix.places) if p in token_bounds.most
@@ -155,8 +153,8 @@ def _refute(net: Net, matrix: Incidence, token_bounds: Bounds, system: System) -
             if (reasons := _verify(matrix, limits, system, bounded, guess)) is not None:
                 return reasons
             break
-    if n == len(net.places) and any(_satisfies(m, system) for m in _sample_markings(net)):
-        return None  # A counterexample saves that import too.
+    if n + len(matrix.columns) <= MAX_EXACT and _has_solution(matrix, limits, system):
+        return None  # This too saves the import, for the many conditions that do not hold.
     size = k + n + len(bounded)  # lambda, u, beta
     cost: dict[int, float] = {i: -float(a.total) for i, a in enumerate(system)}
     cost |= {k + p: float(m) for p, m in enumerate(matrix.initial)}
@@ -178,19 +176,22 @@ def _refute(net: Net, matrix: Incidence, token_bounds: Bounds, system: System) -
     return None
 
 
-@cached_by_net
-def _sample_markings(net: Net) -> list[Marking]:
-    """Return some reachable markings, if the net is small enough for that to be quick."""
-    markings: list[Marking] = []
-    if len(net.transitions) <= MAX_SAMPLED:
-        # The markings before an invalid one are still reachable.
-        with budget.uncounted(), suppress(SpnError):
-            markings.extend(marking for marking, _, _ in visit_markings(net))
-    return markings
-
-
-def _satisfies(marking: Marking, system: System) -> bool:
-    return all(sum(w * marking[p] for p, w in a.weights.items()) >= a.total for a in system)
+def _has_solution(matrix: Incidence, limits: Mapping[int, int], system: System) -> bool:
+    """Return whether the state equation is known to allow a system, so that no certificate exists."""
+    at_least = [
+        *system,
+        *(AtLeast({p: 1}, 0) for p in range(len(matrix.places))),
+        *(AtLeast({p: -1}, -most) for p, most in limits.items()),
+    ]
+    initial = dict(enumerate(matrix.initial))
+    # The variables are the numbers of firings.
+    rows = [
+        {k: -product(a.weights, c.changes) for k, c in enumerate(matrix.columns)} for a in at_least
+    ]
+    ends = [product(a.weights, initial) - a.total for a in at_least]
+    with suppress(StepLimitError):
+        return ExactSimplex(rows, ends, len(matrix.columns)).minimum({}).status == "optimal"
+    return False
 
 
 def _refute_directly(matrix: Incidence, token_bounds: Bounds, a: AtLeast) -> list[str] | None:

@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from itertools import combinations
 
 import numpy as np
-from scipy import special
+lazy from scipy import special
 
 from spn.core.arrays import Flags, Floats, Ints
 from spn.sgd.job.steps import MeasuredStep

@@ -47,7 +47,7 @@ from itertools import pairwise
 from typing import NamedTuple
 
 import numpy as np
-from scipy import special
+lazy from scipy import special
 
 from spn.core.arrays import Flags, Floats, Ints
 from spn.core.distributions.base import Distribution

@@ -20,7 +20,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property
 
-from scipy.special import ndtri
+lazy from scipy.special import ndtri
 
 from spn.core.errors import ModelError
 from spn.core.immutable import immutable

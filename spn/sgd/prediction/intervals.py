@@ -17,7 +17,7 @@ import math
 from functools import lru_cache
 
 import numpy as np
-from scipy import special
+lazy from scipy import special
 
 from spn.core.arrays import Floats
 from spn.core.distributions.base import largest_supported_group

@@ -18,7 +18,7 @@ from functools import partial
 from typing import Literal
 
 import numpy as np
-from scipy.special import expit, logit
+lazy from scipy.special import expit, logit
 
 from spn.core.errors import ModelError
 from spn.core.expr.dimensions import BANDWIDTH, RATE

@@ -14,7 +14,7 @@ from itertools import chain, pairwise
 from typing import Final
 
 import numpy as np
-from scipy.spatial import KDTree
+lazy from scipy.spatial import KDTree
 
 from spn.core.arrays import Floats
 from spn.core.figure import Figure
