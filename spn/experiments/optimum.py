@@ -334,13 +334,18 @@ def _describe(table: ResultTable, curve: _Curve, optimum: _Optimum | None) -> It
             yield f"Within the {error} error, {curve.over} = {listed} may be as good."
         yield from _describe_limits(table, optimum)
     if is_simulated and any(low < high for low, high in optimum.ranges):
-        is_paired = "pseudo_values" in (optimum.row.result.details if optimum.row.result else ())
-        option = "More --replications" if is_paired else "A smaller --precision"
-        yield f"{option} may narrow the range."
+        yield f"{_advise_effort(optimum.row)} may narrow the range."
     if unknown := [x for x in values if _is_unknown(curve, x)]:
         span = " to ".join(dict.fromkeys(map(show, (unknown[0], unknown[-1]))))
         lack = "verdict or result" if goal else "result"
         yield f"The search has no reliable {lack} for {count(len(unknown), 'value')} ({span})."
+
+
+def _advise_effort(row: Row) -> str:
+    if not (row.result and row.result.converged):
+        return "A longer run (--max-seconds)"
+    is_paired = "pseudo_values" in row.result.details
+    return "More --replications" if is_paired else "A smaller --precision"
 
 
 def _is_unknown(curve: _Curve, x: float) -> bool:
