@@ -18,8 +18,8 @@ from spn.core.special import student
 from spn.routes.jobs.delays import bound_delays
 from spn.simulation.common_random_numbers import PairedEstimation, check_time_averages
 from spn.simulation.control import Control
-from spn.simulation.estimators.base import PRECISION
 from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, RULE_OF_THREE
+from spn.simulation.estimators.estimands import PRECISION
 from spn.simulation.estimators.intervals import interval
 from spn.simulation.options import SimulationOptions, check_options, check_types
 from spn.solvers import Simulation, Solver

@@ -40,7 +40,8 @@ from spn.core.result_table import REQUIREMENTS, Row
 from spn.experiments.expectations import ROUNDING, Outcome, decide
 from spn.experiments.paired import rescale_error
 from spn.experiments.runner import STALENESS_COLUMNS
-from spn.simulation.estimators.base import PRECISION, PatientRule
+from spn.simulation.estimators.base import PatientRule
+from spn.simulation.estimators.estimands import PRECISION
 from spn.simulation.estimators.transient import MeasureKind, measure_kinds
 from spn.solvers import Solver, solve
 from spn.solvers.auto.options import SIMULATION_OPTIONS, check_targets

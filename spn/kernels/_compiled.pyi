@@ -45,6 +45,7 @@ from spn.kernels.uniformisation import uniformise as uniformise
 
 # Enumerations of the .pxd files.
 ArcType: Any
+HazardGrid: Any
 Op: Any
 Pick: Any
 RewardType: Any

@@ -16,6 +16,7 @@ from spn.kernels.clocks import (
     update_clocks,
     update_single_clock,
 )
+from spn.kernels.controls import record_rate
 from spn.kernels.propagation import mark_stale, tracked_degree
 from spn.kernels.rewards import set_integrand
 from spn.kernels.sampling import random_index
@@ -36,6 +37,8 @@ def update_timed(sim: pointer[Simulation], t: Index) -> void:
         sim.status = Status.UNDEFINED
         return
     set_integrand(address(state.clocks), count, sim.state.time)
+    if sim.state.has_controls:
+        record_rate(sim, t, count * sim.net.sources[t].rate)
     if transition.single_clock:
         update_single_clock(sim, t, count > 0)
     elif transition.token_place >= 0:

@@ -34,6 +34,7 @@ from spn.kernels.clock_pool import (
     reserve_clocks,
 )
 from spn.kernels.conflicts import clear_ties, resolve_conflict, select_stream, set_tied
+from spn.kernels.controls import record_draw
 from spn.kernels.event_queue import (
     add_ticks,
     coincide,
@@ -93,6 +94,8 @@ def draw_work(sim: pointer[Simulation], t: Index) -> double:
     else:
         value = random_variate(stream, leaf.sampler, parameters, span_size(leaf.parameters))
     work = min(max(leaf.shift + leaf.scale * value, leaf.least), leaf.most)
+    if sim.state.has_controls:
+        record_draw(sim, t, work)
     ticks = work * transition.factor * sim.net.ticks
     if transition.scale.program < 0:
         return rint(ticks) if leaf.discrete else keep_resolvable(sim, leaf, ticks)

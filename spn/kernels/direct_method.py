@@ -10,6 +10,7 @@ from cython.cimports.libc.stdint import int64_t
 from cython.cimports.spn.kernels.common import Index, Status
 from cython.cimports.spn.kernels.state import Simulation
 
+from spn.kernels.controls import record_rate
 from spn.kernels.event_queue import add_ticks
 from spn.kernels.expressions import evaluate_quantity
 from spn.kernels.propagation import tracked_degree
@@ -41,6 +42,8 @@ def update_rate(sim: pointer[Simulation], t: Index) -> void:
         set_integrand(address(sim.transitions[t].progress), rate > 0.0, sim.state.time)
     node: Index = sim.first_leaf + transition.ordinal
     if rate != tree[node]:
+        if sim.state.has_controls:
+            record_rate(sim, t, rate)
         tree[node] = rate
         while node > 1:
             rate += tree[node ^ 1]

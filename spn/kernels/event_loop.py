@@ -26,6 +26,7 @@ from cython.cimports.spn.kernels.tables import RewardType
 
 from spn.kernels.clock_owners import interrupt_clocks, update_timed
 from spn.kernels.clocks import expire_clock, next_expired, restore_ties
+from spn.kernels.controls import record_firing, record_hazards
 from spn.kernels.direct_method import choose_by_rate, draw_next_time, update_rate
 from spn.kernels.event_queue import heap_discard
 from spn.kernels.firing import move_tokens
@@ -145,6 +146,8 @@ def advance_time(sim: pointer[Simulation], horizon: double) -> bint:
         if sim.net.tolerance > 0.0:
             restore_ties(sim)
         time = sim.queue.events[0].due.high / sim.net.ticks
+        if sim.net.n_hazards > 0 and sim.state.has_controls and sim.state.time < horizon:
+            record_hazards(sim, min(time, horizon))
     else:
         absorbed = True
     if absorbed or time > horizon:
@@ -175,6 +178,8 @@ def fire(sim: pointer[Simulation], t: Index) -> bint:
         sim.status = Status.UNDEFINED
         sim.culprit = t
         return False
+    if sim.state.has_controls:
+        record_firing(sim, t)
     if counted:
         sim.state.firings += 1
     sim.state.firings_at_instant += 1
@@ -237,6 +242,9 @@ def update_tangible(
     sim: pointer[Simulation], timed: p_int, n_timed: Index, averages: p_int, n_averages: Index
 ) -> void:
     """Update the given transitions and rewards in a new tangible marking."""
+    for reward in averages[:n_averages]:  # first, since they weight the draws of the new clocks
+        if reward < sim.net.n_measured or sim.state.has_controls:
+            update_average(sim, reward)
     if sim.clock_rates != NULL:
         for t in timed[:n_timed]:
             update_rate(sim, t)
@@ -250,8 +258,6 @@ def update_tangible(
             update_timers(sim)
         if sim.state.n_stale_components > 0 and sim.status == Status.RUNNING:
             update_group_rates(sim)
-    for reward in averages[:n_averages]:
-        update_average(sim, reward)
     bounded: bint = sim.has_bounds and sim.state.started and sim.status == Status.RUNNING
     if bounded and not sim.low <= importance(sim) < sim.high:
         sim.status = Status.CROSSED

@@ -20,8 +20,8 @@ from cython import (
 )
 from cython.cimports.libc.stdint import int64_t
 from cython.cimports.libc.string import memcpy
-from cython.cimports.spn.kernels.common import Index
-from cython.cimports.spn.kernels.tables import Context, Net, Record, Span
+from cython.cimports.spn.kernels.common import Index, Matrix
+from cython.cimports.spn.kernels.tables import Cell, Context, Net, Record, Span
 
 from spn.kernels.memory import Arena
 
@@ -34,7 +34,7 @@ class NetTables:
     net: Net
     arena: Arena
 
-    def __init__(self, tables: Any) -> None:
+    def __init__(self, tables: Any, controls: Any = None) -> None:
         self.arena = arena = Arena()
         net = address(self.net)
         net.size = tables.size
@@ -67,6 +67,25 @@ class NetTables:
         load_table(arena, tables.groups, address(net.groups))
         load_table(arena, tables.components, address(net.components))
         load_table(arena, tables.rewards, address(net.rewards))
+        net.n_measured = net.size.rewards
+        if controls is not None:
+            load_controls(arena, controls, net)
+
+
+@cfunc
+@exceptval(check=True)
+def load_controls(arena: Arena, controls: Any, net: pointer[Net]) -> void:
+    """Copy the tables of control variates."""
+    net.n_controls = controls.n_controls
+    net.n_measured = controls.n_measured
+    net.n_hazards = len(controls.hazards)
+    load_table(arena, controls.sources, address(net.sources))
+    load_table(arena, controls.terms, address(net.terms))
+    load_table(arena, controls.hazards, address(net.hazards))
+    cells: Matrix = controls.cells
+    if len(cells):
+        net.cells = cast(pointer[Cell], arena.allocate(len(cells), sizeof(Cell)))
+        memcpy(net.cells, address(cells[0, 0]), len(cells) * sizeof(Cell))
 
 
 @cfunc

@@ -36,6 +36,7 @@ from cython.cimports.spn.kernels.common import (
 from cython.cimports.spn.kernels.state import Simulation, Stream, Tape
 
 from spn.kernels.clock_pool import clocks_of, count_running
+from spn.kernels.controls import add_controls
 from spn.kernels.event_loop import simulate
 from spn.kernels.firing import move_tokens
 from spn.kernels.memory import Arena
@@ -105,12 +106,13 @@ class Trajectory:
         return status
 
     def replicate(
-        self, start: bytes, times: Vector, count: Index, sums: Matrix, check: Any
+        self, start: bytes, times: Vector, count: Index, sums: Matrix, controls: Vector, check: Any
     ) -> tuple[int, int]:
         """Run ``count`` times from a saved state, and return the last status and the firings.
 
         Adds the reward totals at each time to the first ``len(times)`` rows of ``sums``, and the
-        rates to the other rows. Calls ``check`` after each time slice.
+        rates to the other rows. Adds the final totals of the control variates to ``controls``,
+        unless that is empty. Calls ``check`` after each time slice.
         """
         sim = address(self.sim)
         data: p_char = start
@@ -133,12 +135,14 @@ class Trajectory:
                     status = simulate(sim, UNLIMITED, times[k])
                 if status not in (Status.HORIZON, Status.ABSORBED):
                     break
-                for i in range(sim.net.size.rewards):
+                for i in range(sim.net.n_measured):
                     reward = read_reward(sim, i)
                     sums[k, i] += reward.total
                     sums[n_times + k, i] += reward.value
                 if k == n_times - 1:
                     firings += sim.state.firings
+                    if len(controls):
+                        add_controls(sim, address(controls[0]))
         return status, firings
 
     def limit_firings_at_instant(self, count: int64_t) -> None:
@@ -176,10 +180,23 @@ class Trajectory:
 
     def read_rewards(self, out: Matrix) -> None:
         """Write the totals and the current rates, shape (2, rewards)."""
-        for i in range(self.sim.net.size.rewards):
+        for i in range(self.sim.net.n_measured):
             reward = read_reward(address(self.sim), i)
             out[0, i] = reward.total
             out[1, i] = reward.value
+
+    def count_controls(self) -> int:
+        """Return the number of totals of control variates, which is 0 once they are stopped."""
+        return self.sim.net.n_controls if self.sim.state.has_controls else 0
+
+    def read_controls(self, out: Vector) -> None:
+        """Write the totals of the control variates."""
+        out[:] = 0.0
+        add_controls(address(self.sim), address(out[0]))
+
+    def stop_controls(self) -> None:
+        """Spend no more time on control variates."""
+        self.sim.state.has_controls = False
 
     def read_counters(self, out: Matrix) -> None:
         """Write each :class:`spn.simulation.engines.protocol.Counter` of each transition."""

@@ -33,6 +33,7 @@ from cython.cimports.spn.kernels.state import (
     RankSet,
     RankWord,
     Simulation,
+    SourceState,
     TimerState,
     TokenList,
     TransitionState,
@@ -70,6 +71,10 @@ def allocate_simulation(sim: pointer[Simulation], arena: Arena, direct: bint) ->
         pointer[TransitionState], new_region(sim, arena, size.transitions, sizeof(TransitionState))
     )
     sim.rewards = cast(pointer[Integral], new_region(sim, arena, size.rewards, sizeof(Integral)))
+    state.has_controls = sim.net.n_controls > 0
+    n_sources: Index = size.transitions if state.has_controls else 0
+    sim.controls = cast(pointer[double], new_region(sim, arena, sim.net.n_controls, sizeof(double)))
+    sim.sources = cast(pointer[SourceState], new_region(sim, arena, n_sources, sizeof(SourceState)))
     sim.stale_timed = new_work_list(sim, arena, size.transitions, address(state.n_stale_timed))
     sim.stale_averages = new_work_list(sim, arena, size.rewards, address(state.n_stale_averages))
     sim.stale_components = new_work_list(

@@ -108,6 +108,10 @@ cdef struct TransitionState:
     double offers
     double expected
 
+cdef struct SourceState:  # of control variates
+    double rate  # of an exponential transition
+    double work  # of the latest draw
+
 cdef struct GroupState:
     Instant attained  # work per clock since the group was last idle
     Instant since
@@ -159,6 +163,7 @@ cdef struct Progress:
     bint initialised
     bint started  # the first tangible marking was reached
     bint settled  # the marking is tangible and nothing is stale
+    bint has_controls  # they have been accumulated from the start
     bint has_next_time  # direct method
     double next_time
     int spent  # 1 + the transition whose expired event is still queued, or 0
@@ -223,6 +228,8 @@ cdef struct Simulation:
 
     TransitionState* transitions
     Integral* rewards
+    double* controls
+    SourceState* sources
     WorkList stale_timed, stale_averages, stale_components, stale_timers
     Watcher* watchers
     int* n_watchers  # by shared place
@@ -272,7 +279,7 @@ cdef struct Simulation:
     Buffer calls
     Choice* choices
     int* ties
-    Buffer[40] regions  # the memory that a saved state consists of, apart from the pool
+    Buffer[48] regions  # the memory that a saved state consists of, apart from the pool
     int n_regions
     Index fixed_size
 

@@ -195,6 +195,41 @@ cdef struct Reward:
     int subject  # a transition or a link
     int program
 
+# Control variates; see spn.core.compiled.controls. A `total` is an index of Simulation.controls.
+
+cpdef enum HazardGrid:  # The cells divide each octave of age / mean equally.
+    CELL_BITS = 6
+    FIRST_OCTAVE = -40
+    OCTAVES = 48
+
+cdef enum:
+    MAX_HAZARD_CLOCKS = 64
+
+cdef struct Source:
+    double count
+    double rate
+    double inverse_mean
+    double variance
+    int total
+    int square
+    Span terms
+    Span hazards
+
+cdef struct Term:
+    int weight  # a reward
+    int total
+
+cdef struct Hazard:
+    int transition
+    int weight
+    int total
+    int first_cell
+    double scale  # per tick
+
+cdef struct Cell:  # the cumulative hazard as a polynomial in the fraction of the cell
+    double start, linear, quadratic
+    double is_used
+
 cdef struct NetSize:
     int places, transitions, conditions, programs, leaves, rewards, links, groups, components
     int shared_places, watchers, gates, joints, columns, token_places, queues, timers, timer_places
@@ -231,6 +266,12 @@ cdef struct Net:
     Group* groups
     Component* components
     Reward* rewards
+    int n_controls, n_hazards
+    int n_measured  # The later rewards are only the weights of controls.
+    Source* sources  # by transition, if there are controls
+    Term* terms
+    Hazard* hazards
+    Cell* cells
 
 ctypedef fused Record:
     int
@@ -255,6 +296,9 @@ ctypedef fused Record:
     Group
     Component
     Reward
+    Source
+    Term
+    Hazard
 
 # Working memory for evaluating the tables in a marking.
 

@@ -6,7 +6,7 @@ that includes a JSON header. It contains no pickles. Files are replaced atomical
 Every later release must open these files, and use their work as :mod:`spn.simulation.record`
 describes. Add optional keys and arrays, and keep the format's number. The order of logs and the
 columns of their observations are part of the format: an estimator that wants further columns must do
-without them for inherited work. tests/simulation/test_upgrade.py has a file of each kind.
+without them for inherited work, as it does without control variates. tests/simulation/test_upgrade.py has a file of each kind.
 """
 
 from __future__ import annotations
@@ -133,8 +133,7 @@ def open_checkpoint(
         stored.writer.check_meaning(model, path, has_horizon=bool(options.get("horizon")))
         if (stored.writer, stored.numpy) != (of.writer, of.numpy):
             checkpoint.upgraded_from = f"spn {stored.version} and NumPy {stored.numpy}"
-            for track in checkpoint.record.tracks.values():
-                track.inherit()
+            checkpoint.record.inherit()
     checkpoint.record.save = checkpoint.save
     return checkpoint
 
@@ -264,6 +263,7 @@ def _encode_log(
     arrays[f"{label}.firings"] = np.array([p.firings for p in boundaries], dtype=np.int64)
     arrays[f"{label}.points"] = np.array([p.now for p in boundaries], dtype=np.float64)
     arrays[f"{label}.still"] = np.array([p.absorbed for p in boundaries], dtype=np.bool_)
+    _encode_controls(label, {k: p.controls for k, p in points.items()}, arrays)
     metadata: dict[str, Any] = {"label": label, "number": number, "drew": drew, "snapshot": None}
     metadata["inherited"] = t.inherited
     if handover is not None:
@@ -289,8 +289,9 @@ def _decode_log(metadata: Mapping[str, Any], arrays: Arrays) -> tuple[int, RunLo
         *(arrays[f"{label}.{name}"] for name in ("targets", "firings", "points", "still")),
         strict=True,
     )
+    controls = _decode_controls(label, arrays)
     points = {
-        int(target): BatchBoundary(int(firings), now, bool(still))
+        int(target): BatchBoundary(int(firings), now, bool(still), controls.get(int(target)))
         for target, firings, now, still in columns
     }
     track = RunLog(points=points, drew=metadata["drew"], inherited=metadata.get("inherited", 0))
@@ -325,6 +326,7 @@ def _encode_section(
     columns["changed"] = np.array(list(changes), dtype=np.int64)
     columns["changes"] = np.array(list(changes.values()), dtype=np.float64)
     arrays.update({f"{label}.{name}": a for name, a in columns.items()})
+    _encode_controls(label, {k: f.end.controls for k, f in done.items()}, arrays)
     return {"label": label, "number": number, "keys": keys}
 
 
@@ -339,6 +341,7 @@ def _decode_section(
     ]
     changed, changes = (arrays.get(f"{label}.{name}", ()) for name in ("changed", "changes"))
     change_of = dict(zip(map(int, changed), changes, strict=True))
+    controls = _decode_controls(label, arrays)
     done = {}
     for k, row, firings, flags, key, marking, size in zip(
         arrays[f"{label}.numbers"].tolist(), *columns, strict=True
@@ -349,6 +352,7 @@ def _decode_section(
             absorbed=bool(flags & 2),
             size=int(size),
             change=change_of.get(k),
+            controls=controls.get(k),
         )
         done[k] = Replication(
             row=row,
@@ -358,6 +362,20 @@ def _decode_section(
             activity=arrays.get(f"{label}.activity.{k}"),
         )
     return metadata["number"], done
+
+
+def _encode_controls(
+    label: str, controls: Mapping[int, NDArray[Any] | None], arrays: dict[str, NDArray[Any]]
+) -> None:
+    """Add the control variates of those boundaries or replications that have any."""
+    if known := {k: totals for k, totals in controls.items() if totals is not None}:
+        arrays[f"{label}.controlled"] = np.array(list(known), dtype=np.int64)
+        arrays[f"{label}.controls"] = np.array(list(known.values()))
+
+
+def _decode_controls(label: str, arrays: Arrays) -> dict[int, NDArray[Any]]:
+    numbers, totals = (arrays.get(f"{label}.{name}", ()) for name in ("controlled", "controls"))
+    return dict(zip(map(int, numbers), totals, strict=True))
 
 
 def _tuple(key: object) -> object:

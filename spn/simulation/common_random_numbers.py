@@ -28,10 +28,11 @@ from spn.core.net.model import timed_transitions
 from spn.routes.jobs.delays import bound_delays
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Engine
-from spn.simulation.estimators.base import SHORT_TRAJECTORY, Estimation
-from spn.simulation.estimators.batch_means import Outcome, Sample
+from spn.simulation.estimators.base import Estimation
+from spn.simulation.estimators.checks import Checks
 from spn.simulation.estimators.convergence.facts import Problem
 from spn.simulation.estimators.horizon_delays import HorizonDelayEstimation
+from spn.simulation.estimators.samples import Outcome, Sample
 from spn.simulation.estimators.transient import JOBS, LONG_RUN, is_quantile, measure_kinds
 from spn.simulation.streams import EngineChoice, Simulator
 
@@ -96,6 +97,11 @@ class SynchronisedSimulator(Simulator):
 
     first = 0
 
+    @property
+    def can_repeat(self) -> bool:
+        """False, because differences pair single trajectories."""
+        return False
+
     def _create_compiled(self, stream: int) -> CompiledTrajectory:
         engine = synchronised_trajectory(self.compiled, (self.seed, self.first + stream))
         engine.check = self.control.check
@@ -130,25 +136,28 @@ def describe_replications(estimation: Estimation, sample: Outcome) -> dict[str, 
     return details
 
 
+class _LaterChecks(Checks):
+    def diagnose_replications(self, sample: Outcome) -> list[Problem]:
+        return []  # Later stages of a sequential procedure rely on the checks of the first.
+
+
 class PairedEstimation(HorizonDelayEstimation):
     """Estimates averages over a horizon, and keeps what differences between models need."""
 
     simulator: SynchronisedSimulator
+
+    @cached_property
+    def checks(self) -> Checks:
+        """The rules for this stage."""
+        return (_LaterChecks if self.simulator.first else Checks)(self.constants)
 
     def _simulator(self, engine: EngineChoice) -> Simulator:
         return SynchronisedSimulator(
             self.model.net, self._averages, self.options.seed, self.control
         )
 
-    def _count_repeats(self, max_firings: int = SHORT_TRAJECTORY) -> int:
-        return 1  # Differences pair single trajectories.
-
-    def _fill_group(self) -> int:
-        return 1
-
-    def _diagnose_replications(self, sample: Outcome) -> list[Problem]:
-        # Later stages of a sequential procedure rely on the checks of the first.
-        return [] if self.simulator.first else super()._diagnose_replications(sample)
+    def _use_controls(self) -> None:
+        """Do without control variates, since a difference cancels the same noise."""
 
     def _details(self, sample: Outcome) -> dict[str, Any]:
         assert isinstance(sample, Sample)

@@ -24,7 +24,7 @@ from spn.simulation.engines.compiled import LOGGED_FIRINGS
 from spn.simulation.engines.jobs import JobTracker, take_records
 from spn.simulation.engines.protocol import Engine, StopReason
 from spn.simulation.estimators.delay_quantiles import total_delays
-from spn.simulation.record import FinalState
+from spn.simulation.record import FinalState, read_controls, sum_controls
 from spn.simulation.streams import Simulator
 
 # A trajectory gives up on its last jobs after this many times its firings up to the horizon.
@@ -126,6 +126,7 @@ class JobReplicator:
         rng = np.random.default_rng(zlib.crc32(repr(initial.rest).encode()))
         followers = [_Follower(cohort, self.simulator, engine, rng) for cohort in self.cohorts]
         totals = self._run_trajectory(engine, followers)
+        controls = [read_controls(engine)]
         firings = 0
         for _ in range(self.repeats - 1):
             firings += engine.firings
@@ -133,10 +134,16 @@ class JobReplicator:
             for follower in followers:
                 follower.tracker.restart()
             totals += self._run_trajectory(engine, followers)
+            controls.append(read_controls(engine))
         averages = totals / (self.horizon - self.start) / self.repeats
         row = np.hstack([1.0, averages, *(follower.list_columns(rng) for follower in followers)])
         return row, FinalState(
-            key=None, marking=engine.marking, absorbed=False, size=0, earlier_firings=firings
+            key=None,
+            marking=engine.marking,
+            absorbed=False,
+            size=0,
+            earlier_firings=firings,
+            controls=sum_controls(controls),
         )
 
     def _run_trajectory(self, engine: Engine, followers: Sequence[_Follower]) -> Floats:

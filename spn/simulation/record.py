@@ -13,8 +13,8 @@ independent run, whose batches follow after a warm-up of their own.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
-from dataclasses import dataclass, field
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 
@@ -40,6 +40,8 @@ class FinalState:
     earlier_firings: int = 0  # of other trajectories that the replication averages over
     # for a long-run average: how much the rewards' averages have changed after the warm-up
     change: Floats | None = field(default=None, compare=False)
+    # the totals of the control variates, with one row for each row of the replication
+    controls: Floats | None = field(default=None, compare=False)
 
 
 @immutable(kw_only=True)
@@ -61,6 +63,7 @@ class BatchBoundary:
     firings: int
     now: Floats
     absorbed: bool = False
+    controls: Floats | None = None  # the totals of the control variates
 
 
 @immutable()
@@ -91,6 +94,7 @@ class RunLog:
         """Keep the boundaries, but forget the run that made them."""
         self.inherited = max((point.firings for point in self.points.values()), default=0)
         self.snapshot = self.handover = None
+        self.points = {k: replace(point, controls=None) for k, point in self.points.items()}
 
     def is_waiting_for_handover(self) -> bool:
         """Return whether no new run has yet taken over from an inherited one."""
@@ -154,6 +158,13 @@ class Record:
     _runs: int = 0
     _sections: int = 0
 
+    def inherit(self) -> None:
+        """Keep the observations of another release, but not its states and control variates."""
+        for track in self.tracks.values():
+            track.inherit()
+        for done in self.sections.values():
+            done.update({k: replace(x, end=replace(x.end, controls=None)) for k, x in done.items()})
+
     def select_part(self, number: int) -> None:
         """Start the numbers of another estimator, since a limit may have cut the last one short."""
         self._runs = self._sections = number << 32
@@ -202,3 +213,20 @@ def observe(engine: Engine) -> Floats:
         return engine.observe()
     counters = engine.counters().ravel()
     return np.concatenate([[engine.time], engine.totals(), counters, engine.marking])
+
+
+def read_controls(engine: Engine) -> Floats | None:
+    """Return the totals of a trajectory's control variates, if it has any."""
+    return engine.controls() if isinstance(engine, CompiledTrajectory) else None
+
+
+def stack_controls(parts: Sequence[Floats | None]) -> Floats | None:
+    """Return some totals of control variates as rows, or None if any are missing."""
+    known = [part for part in parts if part is not None]
+    return np.vstack(known) if known and len(known) == len(parts) else None
+
+
+def sum_controls(parts: Sequence[Floats | None]) -> Floats | None:
+    """Return the totals of the control variates of several trajectories, unless any are missing."""
+    stacked = stack_controls(parts)
+    return None if stacked is None else stacked.sum(axis=0)

@@ -66,16 +66,22 @@ def remaining_budget(control: Control) -> RemainingBudget:
 def serialize_simulator(simulator: Simulator) -> bytes:
     """Serialise a simulator for :func:`restore_simulator`."""
     if simulator.pickled is None:
-        simulator.pickled = pickle.dumps((simulator.net, simulator.rewards, simulator.seed))
+        controls = simulator.compiled.controls, simulator.controls is not None
+        parts = simulator.net, simulator.rewards, simulator.seed, *controls
+        simulator.pickled = pickle.dumps(parts)
     return simulator.pickled
 
 
 @lru_cache(maxsize=4)
 def _load_simulator(payload: bytes) -> Simulator:
-    net, rewards, seed = pickle.loads(payload)
-    return Simulator(
+    net, rewards, seed, controls, is_controlled = pickle.loads(payload)
+    simulator = Simulator(
         net, rewards, seed, Control(n_jobs=1, max_seconds=0.0, max_firings=0.0), "compiled"
     )
+    simulator.use_controls(controls)  # Even if they are stopped, they are part of the snapshots.
+    if not is_controlled:
+        simulator.stop_controls()
+    return simulator
 
 
 def restore_simulator(payload: bytes, remaining: RemainingBudget) -> Simulator:

@@ -34,7 +34,8 @@ from spn.simulation.control import Control, Progress, SimulationStoppedError, av
 from spn.simulation.engines.protocol import StopReason
 from spn.simulation.estimators.averages import AverageEstimation
 from spn.simulation.estimators.barriers import count_inputs
-from spn.simulation.estimators.base import PRECISION, Estimation, StoppingRule, no_estimate_error
+from spn.simulation.estimators.base import Estimation, StoppingRule, no_estimate_error
+from spn.simulation.estimators.estimands import PRECISION
 from spn.simulation.estimators.intervals import measure_function
 from spn.simulation.estimators.notes import drop_repetitions
 from spn.simulation.estimators.short_runs import ShortRunEstimation, ShortRuns

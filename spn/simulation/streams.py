@@ -12,6 +12,7 @@ import numpy as np
 
 from spn.core.arrays import Floats
 from spn.core.compiled import compile_net
+from spn.core.compiled.controls import Controls
 from spn.core.errors import AnalysisError, make_error
 from spn.core.expr.nodes import ONE
 from spn.core.measure import GradientRate, Reward, Staleness
@@ -24,7 +25,14 @@ from spn.simulation.engines.protocol import Engine, StopReason
 from spn.simulation.engines.stamps import StampRewards
 from spn.simulation.estimators.activity import ActivityLog
 from spn.simulation.progress import TICK
-from spn.simulation.record import BatchBoundary, Handover, RunLog, observe
+from spn.simulation.record import (
+    BatchBoundary,
+    Handover,
+    RunLog,
+    observe,
+    read_controls,
+    stack_controls,
+)
 lazy from spn.routes.jobs.route import JobRoute
 lazy from spn.simulation.engines.jobs import needs_clocks
 lazy from spn.simulation.engines.reference import Trajectory
@@ -91,7 +99,13 @@ class Simulator:
             if obstruction
             else "direct method (all distributions are exponential)"
         )
+        self.controls: Controls | None = None  # while they are accumulated
         self.pickled: bytes | None = None  # see spn.simulation.remote.serialize_simulator
+
+    @property
+    def can_repeat(self) -> bool:
+        """Whether a trajectory can start again. The stamps of gradients cannot be restored."""
+        return self.stamps is None
 
     def track(self) -> RunLog | None:
         """Return the log for the next long run, or None without a checkpoint or an executor."""
@@ -115,11 +129,23 @@ class Simulator:
             self.clock_rates = None  # the direct method has no clocks to follow
             self.method = "event queue (jobs are followed through several servers)"
 
+    def use_controls(self, controls: Controls | None) -> None:
+        """Make all new trajectories accumulate control variates."""
+        self.compiled = replace(self.compiled, controls=controls)
+        self.controls = controls
+        self.pickled = None
+
+    def stop_controls(self) -> None:
+        """Let the trajectories spend no more time on their control variates."""
+        self.controls = self.pickled = None
+
     def trajectory(self, stream: int) -> Engine:
         """Create the trajectory for a random stream."""
         if self.engine == "python":
             return Trajectory(self.compiled, self.rewards, generator(self.seed, stream))
         engine = self._create_compiled(stream)
+        if self.controls is None:
+            engine.kernel.stop_controls()
         if self.stamps is not None:
             engine.follow_gradients(self.stamps, f"{self.seed} {stream}")
         return engine
@@ -135,6 +161,8 @@ class Simulator:
     def run(self, engine: Engine, firings: int, horizon: float) -> StopReason:
         """Run an engine in chunks, raising SimulationStoppedError at a limit or an interruption."""
         chunk = CHUNK // 100 if self.engine == "python" else CHUNK
+        if self.controls is None and isinstance(engine, CompiledTrajectory):
+            engine.kernel.stop_controls()
         while firings > 0:
             self.control.check()
             before = engine.firings
@@ -212,6 +240,7 @@ class Stream:
         self.engine = engine or simulator.trajectory(number)
         self.track = track if track is not None or not self.TRACED else simulator.track()
         self.rows: list[Floats] = []
+        self.controls: list[Floats | None] = []  # their totals at the end of each batch
         self.log = ActivityLog(simulator.net)
         self.absorbed = False
         self.firings = self.engine.firings
@@ -256,16 +285,23 @@ class Stream:
         Without ``simulate``, only logged batches are used. A batch of zero duration joins the next.
         """
         while self.can_extend(count):
-            observation = self.advance_to(self.firings + self.batch, simulate=simulate)
-            if observation is None:
+            point = self.advance_to(self.firings + self.batch, simulate=simulate)
+            if point is None:
                 return
+            observation = point.now
             if not self.absorbed and observation[0] > self.last[0]:
                 width = self.log.record(observation)
                 self.rows.append(observation[:width] - self.last[:width])
+                self.controls.append(point.controls)
                 self.last = observation
 
-    def advance_to(self, target: int, *, simulate: bool) -> Floats | None:
-        """Advance to ``target`` firings and return the observation there.
+    def list_noise(self, count: int) -> Floats | None:
+        """Return the increments of the control totals in the first batches, if all are known."""
+        totals = stack_controls(self.controls[:count])
+        return None if totals is None else np.diff(totals, axis=0, prepend=0.0)
+
+    def advance_to(self, target: int, *, simulate: bool) -> BatchBoundary | None:
+        """Advance to ``target`` firings and return the boundary there.
 
         Returns None if the point is not logged and ``simulate`` is False.
         """
@@ -278,7 +314,7 @@ class Stream:
             return None
         self.firings = point.firings
         self.absorbed = point.absorbed
-        return point.now
+        return point
 
     def complete(self, engine: Engine) -> bool:
         """Advance to a valid batch boundary, here any point; return False if absorbed."""
@@ -313,10 +349,10 @@ class Stream:
         absorbed = self._run_engine(engine, target - self._lag) or not self.complete(engine)
         now = observe(engine)
         if self.track is None:
-            return BatchBoundary(engine.firings, now, absorbed)
+            return BatchBoundary(engine.firings, now, absorbed, read_controls(engine))
         if self.track.handover is not None:
             now = now + self.track.handover.observation
-        point = BatchBoundary(engine.firings + self._lag, now, absorbed)
+        point = BatchBoundary(engine.firings + self._lag, now, absorbed, read_controls(engine))
         drew = self.track.drew is not None or self.simulator.drew(engine, self.number)
         self.track.add(target, point, drew=drew)
         return point
@@ -371,6 +407,7 @@ class Stream:
         """Join the batches in pairs, dropping an odd one at the end."""
         pairs = len(self.rows) // 2
         self.rows = [self.rows[2 * i] + self.rows[2 * i + 1] for i in range(pairs)]
+        self.controls = self.controls[1::2]
         self.log.merge()
         self.batch *= 2
 

@@ -19,7 +19,7 @@ from spn.simulation.common_random_numbers import (
     uniform_source,
 )
 from spn.simulation.engines.reference import Trajectory
-from spn.simulation.estimators.base import collect_rewards
+from spn.simulation.estimators.estimands import collect_rewards
 
 MANY = """
 link line(capacity = 100 B/s)

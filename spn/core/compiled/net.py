@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import cached_property
 
 from spn.core.compiled.clocks import Clockwork, SpeedGroup, clockwork, groups
+from spn.core.compiled.controls import Controls, ControlTables
 from spn.core.compiled.tables import Tables
 from spn.core.immutable import immutable
 from spn.core.measure import LinkRate, Reward, StampReward
@@ -33,6 +34,7 @@ class CompiledNet:
     groups: tuple[SpeedGroup, ...]
     clockwork: Clockwork
     has_stamps: bool = False  # whether an observer follows single tokens
+    controls: Controls | None = None
 
     @property
     def ticks(self) -> int:
@@ -84,15 +86,20 @@ class CompiledNet:
     @cached_property
     def tables(self) -> NetTables:
         """The net in C memory."""
+        weights = self.controls.list_weights() if self.controls else []
+        rewards = (*self.rewards, *(x for x in weights if x not in self.rewards))
         tables = Tables(
             self.net,
-            self.rewards,
+            rewards,
             self.groups,
             self.clockwork,
             self.token_places,
             self.interruptions,
         )
-        return NetTables(tables)
+        if self.controls is None:
+            return NetTables(tables)
+        sizes = len(self.rewards), len(self.net.transitions)
+        return NetTables(tables, ControlTables(self.controls, rewards, *sizes, self.ticks))
 
 
 def compile_net(net: Net, rewards: Sequence[Reward] = ()) -> CompiledNet:

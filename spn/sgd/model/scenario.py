@@ -33,8 +33,9 @@ from spn.sgd.model.configuration import PACE, Configuration, configure
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.means import find_own_means
 from spn.sgd.model.settings import Values
-from spn.simulation.estimators.base import PRECISION, Estimates
+from spn.simulation.estimators.base import Estimates
 from spn.simulation.estimators.batch_means import GROUPS
+from spn.simulation.estimators.estimands import PRECISION
 from spn.simulation.estimators.short_runs import ShortRuns
 from spn.solvers import Simulation
 

@@ -69,7 +69,7 @@ from spn.sgd.prediction.request import (
 from spn.sgd.prediction.result import Prediction
 from spn.sgd.prediction.solve import add_interval, predict_plans
 from spn.sgd.reading.sources import JobSources, Sources, list_sources, read_sources
-from spn.simulation.estimators.base import PRECISION
+from spn.simulation.estimators.estimands import PRECISION
 
 if TYPE_CHECKING:
     from spn.sgd.prediction.measured import Measured

@@ -110,18 +110,23 @@ class CompiledTrajectory:
             self.check()
         return status
 
-    def replicate(self, times: Sequence[float], count: int) -> tuple[Floats, int]:
+    def replicate(self, times: Sequence[float], count: int) -> tuple[Floats, Floats | None, int]:
         """Run ``count`` times from the current state, with one continuing random stream.
 
-        Returns an array of shape (2, times, rewards) and the total number of firings. The array
-        holds the accumulated rewards and the reward rates at ``times``, summed over the runs.
+        Returns the accumulated rewards and the reward rates at ``times``, in an array of shape
+        (2, times, rewards), the totals of any controls, and the firings. All are sums over the runs.
         """
         sums = np.zeros((2 * len(times), len(self.compiled.rewards)))
+        controls = np.zeros(self.kernel.count_controls())
         status, firings = self.kernel.replicate(
-            self.kernel.save(), np.array(times), count, sums, self.check
+            self.kernel.save(), np.array(times), count, sums, controls, self.check
         )
         self.stop_reason(status)
-        return sums.reshape(2, len(times), sums.shape[1]), firings
+        return (
+            sums.reshape(2, len(times), sums.shape[1]),
+            controls if controls.size else None,
+            firings,
+        )
 
     def stop_reason(self, status: int) -> StopReason:
         """Translate a kernel status, or raise the error that it stands for."""
@@ -155,6 +160,14 @@ class CompiledTrajectory:
         values = np.empty((2, len(self.compiled.rewards)))
         self.kernel.read_rewards(values)
         return values[0], values[1]
+
+    def controls(self) -> Floats | None:
+        """Return the totals of the control variates, or None if there are none or no longer any."""
+        if not (count := self.kernel.count_controls()):
+            return None
+        totals = np.empty(count)
+        self.kernel.read_controls(totals)
+        return totals
 
     def counters(self) -> Floats:
         counters = np.empty((len(Counter), len(self.compiled.net.transitions)))

@@ -74,11 +74,14 @@ def _leaf(t: Timed) -> Leaf | None:
 
 def clock_rates(compiled: CompiledNet) -> list[float]:
     """Return the rate of one clock of each timed transition, including any constant speed."""
-    return [_rate(compiled, t) for t in compiled.clockwork.rows]
+    return [find_clock_rate(compiled, t) for t in compiled.clockwork.rows]
 
 
-def _rate(compiled: CompiledNet, t: int) -> float:
+def find_clock_rate(compiled: CompiledNet, t: int) -> float:
+    """Return the rate of one clock of a transition, or 0 if the direct method does not support it."""
     transition = compiled.net.transitions[t]
-    leaf = _leaf(transition) if isinstance(transition, Timed) else None
+    if not isinstance(transition, Timed) or obstacle_of(transition):
+        return 0.0
+    leaf = _leaf(transition)
     assert leaf is not None and isinstance(leaf.distribution, Exponential)
     return leaf.distribution.rate / (float(leaf.scale) * compiled.clockwork.factors[t])

@@ -52,20 +52,19 @@ from spn.simulation.estimators.batch_means import (
     FIRST_BATCH,
     STREAMS,
     Batches,
-    ClassEstimate,
     Collector,
     NotErgodicError,
-    Outcome,
     Replications,
-    Sample,
     collect,
     settling_length,
     until_settled,
 )
 from spn.simulation.estimators.convergence.facts import RUN_LONGER, Problem, Severity, family_labels
 from spn.simulation.estimators.convergence.settling import SettlingCheck
+from spn.simulation.estimators.groups import count_repeats
 from spn.simulation.estimators.intervals import measure_function
 from spn.simulation.estimators.mixture import MAX_CLASSES, MixtureCollector, NoClassReachedError
+from spn.simulation.estimators.samples import ClassEstimate, Outcome, Sample
 from spn.simulation.estimators.stopping import DOUBLE, MIN_PLANNED_GROWTH, STOP
 from spn.simulation.estimators.transient import over_horizon
 from spn.simulation.streams import Stream
@@ -154,8 +153,9 @@ class AverageEstimation(Estimation):
     def _sample_horizon(self, horizon: float) -> Outcome | None:
         start = self.options.warmup or 0.0
         self.reason = f"averages over {start:g} s to {horizon:g} s, by independent replications"
+        self._use_controls()
         task = partial(over_horizon, horizon=horizon, start=start)
-        sample = self._replicate(task, self._count_repeats(), horizon - start)
+        sample = self._replicate(task, count_repeats(self.simulator, horizon), horizon - start)
         if isinstance(sample, Sample):
             return replace(sample, warm_up=start)
         return sample
@@ -182,12 +182,12 @@ class AverageEstimation(Estimation):
 
         # What is reported if a limit ends the simulation before the checks do.
         doubts = [too_short("longer runs have not yet confirmed them")]
-        self.settling_problems = doubts
+        self.checks.settling_problems = doubts
 
         def judge(sample: Outcome) -> Sequence[float]:
             nonlocal required, long_runs
             assert isinstance(sample, Sample)
-            self.settling_problems = []
+            self.checks.settling_problems = []
             alive = (k for k, end in enumerate(sample.ends) if not end.absorbed)
             survivors = list(islice((k for k in alive if k not in unrepeatable), STREAMS))
             if not survivors:
@@ -197,7 +197,7 @@ class AverageEstimation(Estimation):
                     streams = [self._repeat_as_long_run(k) for k in survivors]
                     long_runs = Batches(self.simulator, self.options.warmup, streams, self._watched)
                     required = self._required_length(long_runs, length, doubts)
-                if sample.random and not self.settling_problems:
+                if sample.random and not self.checks.settling_problems:
                     required = self._compare_with_longer(sample, long_runs, length, doubts)
             except NotErgodicError as error:
                 assert long_runs is not None
@@ -205,8 +205,10 @@ class AverageEstimation(Estimation):
                     unrepeatable.update(s.number for s in long_runs.streams if s.absorbed)
                     return judge(sample)
                 required = LENGTH_MARGIN * error.firings
-                self.settling_problems = [too_short("runs are still absorbed after they end")]
-            return STOP if self.settling_problems else self._review(sample)
+                self.checks.settling_problems = [
+                    too_short("runs are still absorbed after they end")
+                ]
+            return STOP if self.checks.settling_problems else self._review(sample)
 
         sample = None
         while True:
@@ -220,7 +222,7 @@ class AverageEstimation(Estimation):
                 return sample
             length = required
             long_runs = None
-            doubts = self.settling_problems
+            doubts = self.checks.settling_problems
 
     def _repeat_as_long_run(self, number: int) -> Stream:
         """Start a replication again. It cannot hand over to a run that may end in another class."""
@@ -239,22 +241,24 @@ class AverageEstimation(Estimation):
         """
         assessment = self.assessment
         first = long_runs.streams[0]
-        self.settling_problems = doubts
+        self.checks.settling_problems = doubts
         required = length
 
         def judge(sample: Outcome) -> Sequence[float]:
             nonlocal required
             # All replications share the initial phases, so more of them would not reduce that bias.
-            assessment.problems = list(self._diagnose_long_runs(sample, must_forget_start=True))
+            assessment.problems = list(
+                self.checks.diagnose_long_runs(sample, must_forget_start=True)
+            )
             if assessment.blocked(Severity.UNSAMPLED):
-                self.settling_problems = assessment.problems
+                self.checks.settling_problems = assessment.problems
                 required = max(length, LENGTH_MARGIN * first.firings)
                 return STOP if assessment.blocked(Severity.UNRESOLVABLE) else DOUBLE
             if required > length:
                 return STOP
             if first.firings < LENGTH_MARGIN * length:
                 return [LENGTH_MARGIN]  # Look beyond the end of the replications.
-            self.settling_problems = []
+            self.checks.settling_problems = []
             return STOP
 
         collect(long_runs, judge, self.control)
@@ -275,16 +279,16 @@ class AverageEstimation(Estimation):
         found = list(check.compare_halves(sample.averages(), sample.ends))
 
         def judge(longer: Outcome) -> Sequence[float]:
-            one_way = self._one_way.find_problems(longer.activity[0], self.functions)
+            one_way = self.checks.one_way.find_problems(longer.activity[0], self.functions)
             found.extend(p for p in one_way if not p.measures.isdisjoint(watched))
             found.extend(check.compare_longer(streams, length))
             growth = goal / streams[0].firings
             if found or growth < MIN_PLANNED_GROWTH:
-                self.settling_problems = found
+                self.checks.settling_problems = found
                 return STOP
             return [growth]
 
-        self.settling_problems = found or doubts
+        self.checks.settling_problems = found or doubts
         if not found:
             collect(long_runs, judge, self.control)
         return LENGTH_MARGIN * length if found else length
@@ -330,6 +334,7 @@ class AverageEstimation(Estimation):
     def _one_long_run(self) -> Outcome | None:
         """Sample by batch means, on the assumption that all runs have the same limit."""
         self.reason = "long-run averages, by batches of independent long runs"
+        self._use_controls()
         return self._collect(Batches(self.simulator, self.options.warmup, watched=self._watched))
 
     def _notes(self, sample: Outcome) -> Iterable[Note]:

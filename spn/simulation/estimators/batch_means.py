@@ -21,20 +21,19 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
-from dataclasses import field, replace
+from dataclasses import replace
 from typing import Protocol
 
 import numpy as np
 
 from spn.core.arrays import Floats
+from spn.core.compiled.controls import Controls
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import leaves
-from spn.core.grouping import group_pairs
-from spn.core.immutable import immutable
 from spn.core.net.model import Marking, Net, timed_transitions
 from spn.simulation.control import Control, SimulationStoppedError
-from spn.simulation.engines.protocol import Counter, Engine, StopReason
+from spn.simulation.engines.protocol import Engine, StopReason
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.assessment import MAX_GROWTH
 from spn.simulation.estimators.barriers import (
@@ -43,22 +42,20 @@ from spn.simulation.estimators.barriers import (
     find_barrier,
     find_population,
 )
+from spn.simulation.estimators.controls.regression import subtract_noise
 from spn.simulation.estimators.intervals import (
     SIGNIFICANT_ERRORS,
-    Function,
-    Interval,
-    averages,
     disagreement,
     halves,
-    interval,
     regroup,
     stack_rates,
     warm_up,
 )
 from spn.simulation.estimators.recurrent_classes import ClosedClass
+from spn.simulation.estimators.samples import Outcome, Sample
 from spn.simulation.executors import ControlFlowError
 from spn.simulation.parallel import ReplicationRunner, extend
-from spn.simulation.record import FinalState
+from spn.simulation.record import FinalState, stack_controls
 from spn.simulation.remote import Replicator, Task
 from spn.simulation.streams import Simulator, Stream, check_distinct_streams, generator
 from spn.structural.marked_graph import count_steps_across, regenerates_at
@@ -83,190 +80,15 @@ MIN_GROWTH = 1.02
 MAX_WARM_UP = 0.1  # of the rest of a run; a little more than the resolution of MSER-5
 # MSER searches the first half of a run. A truncation near that end means that the transient lasts.
 MAX_TRUNCATED_SHARE = 0.4
-# After a warm-up of a quarter, a transient that decays as slowly as 1 / sqrt(t) leaves a bias of
-# about this many times the difference between the two halves of the rest.
-BIAS_PER_DRIFT = 3.0
-CONSTANT_TOLERANCE = 1e-12  # relative difference attributed to rounding
 # Runs disagree if their means differ at this significance level in so many successive samples. The
 # test is strict because correlated batches also fail it, and a false alarm discards the runs.
 DISAGREEMENT_LEVEL = 1e-6
 MIN_DISAGREEMENTS = 4
 # Runs show the same wave if their differences make up less of the variance of batch durations.
 MAX_WAVE_NOISE = 0.25
-
-
-@immutable(kw_only=True)
-class ClassEstimate:
-    """A recurrent class with its probability, one of its markings and its averages.
-
-    ``size`` is its number of markings, or 0 if that is unknown.
-    """
-
-    probability: float
-    marking: Marking
-    absorbed: bool
-    size: int
-    averages: Floats
-
-
-@immutable(kw_only=True)
-class Sample:
-    """Observations for :mod:`spn.simulation.estimators.intervals`.
-
-    Attributes
-    ----------
-    rows : ndarray, shape (n, 1 + rewards)
-        Weight and reward totals, with the rows of the ``streams`` runs one after another.
-    batches : int
-        The batches of each run after its warm-up; 0 for replications.
-    warm_up : float
-        The mean seconds that were discarded from each run.
-    halves : float
-        The largest difference between the two halves of the rest, in standard errors.
-    warmed : bool
-        Whether the warm-up was a minor part and the two ``halves`` of the rest agree.
-    forgets_slowly : bool
-        Whether the warm-up was longer than a group of batches, which may then be dependent and
-        biased too weakly for a test to show it.
-    later : ndarray or None
-        For long runs, the totals for slightly later starting points, which reveal periodic events.
-    first : ndarray or None
-        For long runs, the totals of their first batches.
-    ends, each
-        For replications, the final state and the row of each one.
-    exposure : float
-        Total observed seconds, or 0 if unknown.
-    random : bool
-        Whether any random number was drawn. If not, all runs are identical.
-    """
-
-    rows: Floats
-    streams: int
-    replications: int
-    batches: int = 0
-    warm_up: float = 0.0
-    warmed: bool = True
-    forgets_slowly: bool = False
-    halves: float = 0.0
-    ends: tuple[FinalState, ...] = ()
-    each: Floats = field(default_factory=lambda: np.zeros((0, 1)))
-    later: Floats | None = None
-    first: Floats | None = None
-    exposure: float = 0.0
-    random: bool = True
-    activity: tuple[tuple[Activity, ...], ...] = ()  # of each long run, by recurrent class
-    # of the first replications: final time and flattened counters
-    mean_activity: Floats | None = None
-    disagree: bool = False  # the long runs persistently have different means
-
-    def averages(self) -> Floats:
-        """Return the averages of the rewards."""
-        return averages(self.rows)
-
-    def interval(
-        self, function: Function, confidence: float, magnitude: Function | None = None
-    ) -> Interval:
-        """Estimate a function of the averages. ``magnitude`` gives the size of its terms."""
-        size = magnitude(self.averages()) if magnitude is not None else 0.0
-        result = interval(
-            self.rows, function, confidence, streams=self.streams, magnitude=size, later=self.later
-        )
-        if not (self.forgets_slowly and result.half_width > 0):
-            return result
-        # After a long warm-up, estimate the remaining bias from the two halves of the runs.
-        totals = self.rows.reshape(self.streams, 2, -1, self.rows.shape[1]).sum(axis=(0, 2))
-        early, late = (function(row[1:] / row[0]) for row in totals)
-        # MSER favours truncations after which the halves happen to agree, hence the lower limit.
-        bias = max(BIAS_PER_DRIFT * abs(late - early), result.half_width)
-        return replace(
-            result, half_width=result.half_width + (math.inf if math.isnan(bias) else bias)
-        )
-
-    def estimate_initial_bias(self, function: Function) -> float:
-        """Return the bias of an estimate if the excess of the first batches decays as 1 / sqrt(t).
-
-        The bias of a mean up to time t is then c / sqrt(t). In a run that is 64 times as long as
-        its first batch, that batch has 8 times the bias, and differs from the whole by 7 times.
-        """
-        if self.first is None or not 0 < self.first[0] < self.exposure:
-            return 0.0
-        excess = abs(function(self.first[1:] / self.first[0]) - function(self.averages()))
-        return float(np.nan_to_num(excess / (math.sqrt(self.exposure / self.first[0]) - 1)))
-
-    def constant(self, column: int) -> float | None:
-        """Return the value of a reward if it is the same in all rows, else None."""
-        rows = self.rows[self.rows[:, 0] > 0]  # A replication may end before any job has finished.
-        if not len(rows):
-            return None
-        values = rows[:, 1 + column] / rows[:, 0]
-        return float(values[0]) if np.ptp(values) <= CONSTANT_TOLERANCE * abs(values[0]) else None
-
-    def groups(self) -> list[ClassEstimate]:
-        """Return the classes in which the replications ended, most frequent first."""
-        members = group_pairs((end.key, k) for k, end in enumerate(self.ends))
-        return [
-            self._group(numbers)
-            for numbers in sorted(members.values(), key=lambda numbers: -len(numbers))
-        ]
-
-    def _group(self, numbers: Sequence[int]) -> ClassEstimate:
-        end = self.ends[numbers[0]]
-        return ClassEstimate(
-            probability=len(numbers) / len(self.ends),
-            marking=end.marking,
-            absorbed=end.absorbed,
-            size=end.size,
-            averages=averages(self.each[np.array(numbers)]),
-        )
-
-
-class Outcome(Protocol):
-    """What the estimators use of a :class:`Sample` or of a mixture of recurrent classes."""
-
-    @property
-    def replications(self) -> int: ...
-    @property
-    def batches(self) -> int: ...
-    @property
-    def warm_up(self) -> float: ...
-    @property
-    def warmed(self) -> bool: ...
-    @property
-    def forgets_slowly(self) -> bool: ...
-    @property
-    def halves(self) -> float: ...
-    def averages(self) -> Floats: ...
-    def interval(
-        self, function: Function, confidence: float, magnitude: Function | None = None
-    ) -> Interval: ...
-    @property
-    def exposure(self) -> float: ...
-    @property
-    def streams(self) -> int: ...
-    @property
-    def random(self) -> bool: ...
-    @property
-    def activity(self) -> tuple[tuple[Activity, ...], ...]: ...
-    @property
-    def disagree(self) -> bool: ...
-    def constant(self, column: int) -> float | None: ...
-    def groups(self) -> list[ClassEstimate]: ...
-
-
-def get_mean_activity(sample: Outcome) -> tuple[Floats, float] | None:
-    """Return the mean counters and seconds of the first replications, or None for long runs."""
-    if not isinstance(sample, Sample) or sample.mean_activity is None:
-        return None
-    counters = np.array(np.split(sample.mean_activity[1:], len(Counter)))
-    return counters, float(sample.mean_activity[0])
-
-
-def sum_activity(sample: Outcome) -> tuple[Floats, float]:
-    """Return the total counters and seconds of all long runs or replications."""
-    if activity := get_mean_activity(sample):
-        return sample.replications * activity[0], sample.replications * activity[1]
-    runs = [run for runs in sample.activity for run in runs]
-    return np.sum([run.counters for run in runs], axis=0), sum(run.duration for run in runs)
+# In a shorter run, a queue carries over more from batch to batch than control variates explain.
+MIN_CONTROLLED_FIRINGS = 12_000
+MAX_FITTED_ROWS = 512  # into which replications are summed for a regression on control variates
 
 
 class Collector(Protocol):
@@ -437,6 +259,12 @@ class Batches:
             return None
         runs = [np.array(s.rows[:n_batches]) for s in self.streams]
         cut = self._cut([self._select_watched(run) for run in runs])
+        noise = self.list_noise(n_batches) if n_batches - cut >= GROUPS else None
+        adjusted = None
+        if noise is not None and (controls := self.simulator.controls):
+            adjusted = subtract_noise(np.array(runs), noise @ controls.matrix, cut)
+            # With less noise, a transient shows sooner, and an unusual start is not taken for one.
+            cut = self._cut(self._select_quieter(runs, adjusted, cut))
         for s in self.streams:
             s.warm_up = cut * s.batch
         groups = [regroup(run[cut:], GROUPS) for run in runs if n_batches - cut >= GROUPS]
@@ -449,7 +277,7 @@ class Batches:
             self._disagreements = 0
         drift = halves(watched)
         warm_up_seconds = float(np.mean([run[:cut, 0].sum() for run in runs]))
-        return Sample(
+        sample = Sample(
             rows=np.concatenate(groups),
             later=_shifted_totals(runs, cut),
             first=np.sum([run[0] for run in runs], axis=0),
@@ -465,6 +293,25 @@ class Batches:
             activity=(self.summarise(cut),),
             disagree=self._disagreements >= MIN_DISAGREEMENTS,
         )
+        if adjusted is None or noise is None:
+            return sample
+        rows = group_runs(adjusted[:, cut:])
+        controlled = replace(sample, rows=rows, later=_shifted_totals(list(adjusted), cut))
+        return replace(sample, controlled=controlled, noise=group_runs(noise[:, cut:]))
+
+    def list_noise(self, n_batches: int) -> Floats | None:
+        """Return the control totals of the first batches, shape (runs, batches, totals), if of use."""
+        if self.simulator.controls is None or self.streams[0].firings < MIN_CONTROLLED_FIRINGS:
+            return None
+        runs = [run for s in self.streams if (run := s.list_noise(n_batches)) is not None]
+        return np.array(runs) if len(runs) == len(self.streams) > 1 else None
+
+    def _select_quieter(self, runs: Sequence[Floats], adjusted: Floats, cut: int) -> list[Floats]:
+        """Return the watched totals of each run, in the form that varies less after the `cut`."""
+        plain, controlled = ([*map(self._select_watched, form)] for form in (runs, adjusted))
+        before, after = (stack_rates(x)[:, cut:].var(axis=(0, 1)) for x in (plain, controlled))
+        is_quieter = np.append(False, after < before)
+        return list(np.where(is_quieter, controlled, plain))
 
     def _is_spreading(self) -> bool:
         """Return whether random delays may not yet have spread through a long chain or ring.
@@ -502,6 +349,11 @@ class Batches:
     def summarise(self, warm_up: int) -> tuple[Activity, ...]:
         """Return the activity of each run after its first ``warm_up`` batches."""
         return tuple(s.log.summarise(s.rows, warm_up, GROUPS) for s in self.streams)
+
+
+def group_runs(runs: Floats) -> Floats:
+    """Sum the batches of each run into ``GROUPS`` rows, and put the runs one after another."""
+    return np.concatenate([regroup(run, min(GROUPS, len(run))) for run in runs])
 
 
 def _few_rounds_suffice(net: Net, barrier: int) -> bool:
@@ -586,7 +438,7 @@ class Replications:
             return None
         each = np.vstack([self.done[k].row for k in range(n)])
         return Sample(
-            rows=each if len(each) < 2 * REPLICATIONS else regroup(each, REPLICATIONS),
+            rows=group_replications(each),
             streams=1,
             exposure=n * self.span,
             random=any(f.drew for f in self.done.values()),
@@ -596,7 +448,29 @@ class Replications:
             ),
             ends=tuple(self.done[k].end for k in range(n)),
             each=each,
+            noise=stack_controls([self.done[k].end.controls for k in range(n)]),
         )
+
+
+def group_replications(each: Floats) -> Floats:
+    """Sum the rows of many replications into ``REPLICATIONS`` groups."""
+    return each if len(each) < 2 * REPLICATIONS else regroup(each, REPLICATIONS)
+
+
+def control_replications(sample: Sample, controls: Controls | None) -> Sample:
+    """Add to a sample of replications its form without the noise that control variates explain."""
+    if controls is None or sample.noise is None or len(sample.each) < REPLICATIONS:
+        return sample
+    # A passage time can be infinite. The estimator then does not use the interval.
+    each = np.where(np.isfinite(sample.each), sample.each, 0.0)
+    count = min(MAX_FITTED_ROWS, len(each) - len(each) % REPLICATIONS)
+    starts = np.arange(count) * len(each) // count
+    rows, noise = (
+        np.add.reduceat(x, starts).reshape(STREAMS, -1, x.shape[1]) for x in (each, sample.noise)
+    )
+    adjusted = subtract_noise(rows, noise @ controls.matrix).reshape(-1, each.shape[1])
+    controlled = replace(sample, rows=regroup(adjusted, REPLICATIONS))
+    return replace(sample, controlled=controlled)
 
 
 def settling_length(classes: Sequence[ClosedClass] | None) -> int:

@@ -10,18 +10,21 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 
 import numpy as np
 
 from spn.core.arrays import Floats
 from spn.core.measure import Delay, Measure, atoms
-from spn.simulation.estimators.batch_means import GROUPS, Sample
-from spn.simulation.estimators.intervals import Interval, regroup
+from spn.simulation.estimators.batch_means import group_runs
+from spn.simulation.estimators.controls.regression import subtract_noise
+from spn.simulation.estimators.intervals import Interval
 from spn.simulation.estimators.quantiles import (
     QuantileInterval,
     evaluate_at_quantile,
     spanning_interval,
 )
+from spn.simulation.estimators.samples import Sample
 
 # Relative error of a delay that is a sum of many shares of a link, by judgement. In an M/D/1 queue,
 # many tokens take exactly the service time, and rounding must not put them beyond such a limit.
@@ -49,20 +52,25 @@ def total_delays(delays: list[Delay], times: Floats) -> Floats:
 
 
 def estimate_quantile(
-    runs: Pooled, measure: Measure, level: float, confidence: float
+    runs: Pooled, measure: Measure, level: float, confidence: float, controls: Floats | None = None
 ) -> QuantileInterval:
-    """Estimate a measure that depends on one quantile."""
+    """Estimate a measure that depends on one quantile, with any control variates of the batches."""
     ordered = np.sort(np.concatenate([x for run in runs for x in run]))
     quantile = empirical_quantile(ordered, level)
     rounding = 2 * ROUNDING * quantile
     # At an atom, the distribution function can cross the level on either side.
-    share = max(
-        (_estimate_share(runs, quantile + side, confidence) for side in (-rounding, rounding)),
-        key=lambda share: share.half_width,
+    limits = quantile - rounding, quantile + rounding
+    share, limit = max(
+        ((_estimate_share(runs, x, confidence, controls), x) for x in limits),
+        key=lambda pair: pair[0].half_width,
     )
+    rank = level
+    if share.gain > 1:  # The controls correct the distribution function around the quantile.
+        rank -= share.value - np.searchsorted(ordered, limit, side="right") / len(ordered)
+        quantile = empirical_quantile(ordered, rank)
     ends = [
-        empirical_quantile(ordered, level - share.half_width),
-        empirical_quantile(ordered, level + share.half_width),
+        empirical_quantile(ordered, rank - share.half_width),
+        empirical_quantile(ordered, rank + share.half_width),
     ]
     inside = ordered[np.searchsorted(ordered, ends[0]) : np.searchsorted(ordered, ends[1]) + 1]
     # Between two adjacent atoms, the interval may never shrink; see `QuantileInterval.share`.
@@ -78,13 +86,16 @@ def estimate_quantile(
     )
 
 
-def _estimate_share(runs: Pooled, limit: float, confidence: float) -> Interval:
+def _estimate_share(
+    runs: Pooled, limit: float, confidence: float, controls: Floats | None
+) -> Interval:
     """Estimate the fraction of tokens whose delay is at most ``limit``."""
-    rows = [np.array([[len(x), (x <= limit).sum()] for x in run], dtype=float) for run in runs]
-    grouped = np.concatenate([regroup(run, min(GROUPS, len(run))) for run in rows])
-    return Sample(rows=grouped, streams=len(runs), replications=len(runs)).interval(
-        lambda a: float(a[0]), confidence
-    )
+    rows = np.array([[[len(x), (x <= limit).sum()] for x in run] for run in runs], dtype=float)
+    sample = Sample(rows=group_runs(rows), streams=len(runs), replications=len(runs))
+    if controls is not None:
+        controlled = replace(sample, rows=group_runs(subtract_noise(rows, controls)))
+        sample = replace(sample, batches=rows.shape[1], controlled=controlled)
+    return sample.interval(lambda a: float(a[0]), confidence)
 
 
 def empirical_quantile(ordered: Floats, level: float) -> float:

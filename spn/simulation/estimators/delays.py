@@ -34,17 +34,17 @@ from spn.simulation.estimators.batch_means import (
     STREAMS,
     Batches,
     NotErgodicError,
-    Outcome,
-    Sample,
 )
+from spn.simulation.estimators.constants import ConstantRewards
 from spn.simulation.estimators.delay_quantiles import (
     estimate_quantile,
     list_quantiles,
     total_delays,
 )
 from spn.simulation.estimators.intervals import unobserved_probability_bound
+from spn.simulation.estimators.samples import Outcome, Sample
 from spn.simulation.options import SimulationOptions
-from spn.simulation.record import observe
+from spn.simulation.record import observe, read_controls
 from spn.simulation.streams import CHUNK, EngineChoice, Simulator, Stream, generator
 
 # Delays per batch from which quantiles are estimated. Four runs of up to 128 batches then keep at
@@ -84,6 +84,7 @@ class TokenStream(Stream):
             totals = self.summarise(times)
             self.rows.append(np.array([float(len(times)), *totals]))
             self.times.append(self._thin(times))
+            self.controls.append(read_controls(self.engine))
             self.log.record(observe(self.engine))
 
     def _advance(self) -> None:
@@ -133,13 +134,19 @@ class TokenBatches(Batches):
             TokenStream(simulator, k, batch, route, summarise) for k in range(STREAMS)
         ]
         self.pooled: list[list[Floats]] = []
+        self.pooled_controls: Floats | None = None
         super().__init__(simulator, None, self.token_streams)
 
     def sample(self) -> Sample | None:
-        """Also store in ``pooled`` the delays of the sample, by run and batch."""
+        """Also store in ``pooled`` the delays of the sample, by run and batch, and their controls."""
         if (sample := super().sample()) is not None:
             n = min(len(s.rows) for s in self.token_streams)
             self.pooled = [s.times[n - sample.batches : n] for s in self.token_streams]
+            noise = self.list_noise(n)
+            controls = self.simulator.controls
+            self.pooled_controls = None
+            if noise is not None and controls is not None:
+                self.pooled_controls = noise[:, n - sample.batches :] @ controls.matrix
             # The first column of these rows counts tokens, not seconds.
             start, end = (
                 sum(s.log.time_after(k) for s in self.token_streams)
@@ -149,8 +156,22 @@ class TokenBatches(Batches):
         return sample
 
 
+class _DelayConstants(ConstantRewards):
+    def may_vary(self, reward: Reward, value: float) -> bool:
+        """Treat an observed probability of 0 or 1 as uncertain, but a constant time as exact."""
+        return isinstance(reward, Delay) and reward.within is not None and value in (0.0, 1.0)
+
+    def bound(self, sample: Outcome, reward: Reward) -> float:
+        """Bound an unobserved probability, counting batches rather than tokens as independent."""
+        return unobserved_probability_bound(
+            self.assessment.options.confidence, sample.batches * sample.streams
+        )
+
+
 class TokenDelayEstimation(Estimation):
     """Estimates the measures of the token delay between one pair of transitions."""
+
+    constants_type = _DelayConstants
 
     def __init__(
         self,
@@ -211,6 +232,7 @@ class TokenDelayEstimation(Estimation):
             self.reason = (
                 "token delays, by equal-sized batches of tokens from independent long runs"
             )
+            self._use_controls()
             self.runs = TokenBatches(self.simulator, self.route, summarise)
             return self._collect(self.runs)
         except NotErgodicError as error:
@@ -233,20 +255,16 @@ class TokenDelayEstimation(Estimation):
     def _estimate(self, sample: Outcome) -> None:
         super()._estimate(sample)
         for measure, _, level in list_quantiles(self.model.measures):
-            estimate = partial(estimate_quantile, self.runs.pooled, measure, level)
+            estimate = partial(
+                estimate_quantile,
+                self.runs.pooled,
+                measure,
+                level,
+                controls=self.runs.pooled_controls,
+            )
             self.assessment.set_quantile(measure.name, estimate)
 
     def _quantile_samples(self, sample: Outcome) -> Iterator[tuple[str, float, float, float]]:
         tokens = sum(len(x) for run in self.runs.pooled for x in run)
         for measure, _, level in list_quantiles(self.model.measures):
             yield measure.name, level, tokens, STREAMS * BATCHES * MAX_KEPT
-
-    def _may_vary(self, reward: Reward, value: float) -> bool:
-        """Treat an observed probability of 0 or 1 as uncertain, but a constant time as exact."""
-        return isinstance(reward, Delay) and reward.within is not None and value in (0.0, 1.0)
-
-    def _bound_constant_reward(self, sample: Outcome, reward: Reward) -> float:
-        """Bound an unobserved probability, counting batches rather than tokens as independent."""
-        return unobserved_probability_bound(
-            self.options.confidence, sample.batches * sample.streams
-        )

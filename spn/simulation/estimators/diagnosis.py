@@ -14,10 +14,10 @@ from dataclasses import replace
 from spn.core.formatting import percent
 from spn.core.note import NoteKind
 from spn.simulation.estimators.assessment import MARGIN, Assessment
-from spn.simulation.estimators.batch_means import Outcome
 from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, NetFacts, Problem, Severity
 from spn.simulation.estimators.intervals import Interval
 from spn.simulation.estimators.quantiles import QuantileInterval
+from spn.simulation.estimators.samples import Outcome
 
 # A count of n rare events has the skewness 1 / sqrt(n), so this is Cochran's rule for any estimate.
 MAX_SKEWNESS = MIN_RARE_EVENTS**-0.5

@@ -20,14 +20,17 @@ from spn.core.result import Result
 from spn.routes.jobs.delays import note_exits
 from spn.routes.jobs.route import find_job_route
 from spn.simulation.estimators.averages import AverageEstimation
-from spn.simulation.estimators.batch_means import BATCHES, STREAMS, Outcome, Sample
+from spn.simulation.estimators.batch_means import BATCHES, STREAMS
+from spn.simulation.estimators.constants import ConstantRewards
 from spn.simulation.estimators.delay_quantiles import (
     empirical_quantile,
     estimate_quantile,
     list_quantiles,
 )
 from spn.simulation.estimators.delays import MAX_KEPT
+from spn.simulation.estimators.groups import fill_group
 from spn.simulation.estimators.intervals import Interval, unobserved_probability_bound
+from spn.simulation.estimators.samples import Outcome, Sample
 from spn.simulation.overtime import TALLIES, Cohort, JobReplicator, endless_jobs_error
 from spn.simulation.streams import EngineChoice, Simulator
 
@@ -38,8 +41,29 @@ KEPT_PER_GROUP = 2048
 MAX_REPEATS = 32
 
 
+class _JobConstants(ConstantRewards):
+    def may_hide_variation(self, reward: Reward, value: float | None, interval: Interval) -> bool:
+        """Treat an observed share of 0 or 1 as uncertain, but a constant time as exact."""
+        if isinstance(reward, Delay):
+            return reward.within is not None and interval.half_width == 0
+        return not isinstance(reward, JobCount) and super().may_hide_variation(
+            reward, value, interval
+        )
+
+    def bound(self, sample: Outcome, reward: Reward) -> float:
+        """Bound an unobserved share, counting replications rather than jobs as independent."""
+        if not isinstance(reward, Delay):
+            return super().bound(sample, reward)
+        bound = unobserved_probability_bound(
+            self.assessment.options.confidence, sample.replications
+        )
+        return bound * self.estimands.count_jobs(reward, sample.averages())
+
+
 class HorizonDelayEstimation(AverageEstimation):
     """Estimates averages over a horizon, together with any delays of jobs."""
+
+    constants_type = _JobConstants
 
     @cached_property
     def _delays(self) -> dict[JobCount, list[Delay]]:
@@ -68,8 +92,13 @@ class HorizonDelayEstimation(AverageEstimation):
         self.simulator.follow_jobs(
             find_job_route(self.model.net, x[0]) for x in self._delays.values()
         )
+        self._use_controls()
         # The reference engine is so slow that its set-up does not matter.
-        repeats = 1 if self.simulator.engine == "python" else min(self._fill_group(), MAX_REPEATS)
+        repeats = (
+            1
+            if self.simulator.engine == "python"
+            else min(fill_group(self.simulator, horizon), MAX_REPEATS)
+        )
         self._cohorts = [self._create_cohort(count, repeats) for count in self._delays]
         task = partial(JobReplicator, cohorts=self._cohorts, start=start, horizon=horizon)
         sample = self._replicate(task, repeats, horizon - start)
@@ -128,26 +157,6 @@ class HorizonDelayEstimation(AverageEstimation):
         for measure, delay, level in list_quantiles(self.model.measures):
             if n_jobs := sum(map(len, self._pooled[count_jobs(delay)])):
                 yield measure.name, level, n_jobs, STREAMS * BATCHES * MAX_KEPT
-
-    def _may_hide_variation(self, reward: Reward, value: float | None, interval: Interval) -> bool:
-        """Treat an observed share of 0 or 1 as uncertain, but a constant time as exact."""
-        if isinstance(reward, Delay):
-            return reward.within is not None and interval.half_width == 0
-        return not isinstance(reward, JobCount) and super()._may_hide_variation(
-            reward, value, interval
-        )
-
-    def _bound_constant_reward(self, sample: Outcome, reward: Reward) -> float:
-        """Bound an unobserved share, counting replications rather than jobs as independent."""
-        if not isinstance(reward, Delay):
-            return super()._bound_constant_reward(sample, reward)
-        bound = unobserved_probability_bound(self.options.confidence, sample.replications)
-        return bound * self._get_weight(reward, sample.averages())
-
-    def _get_weight(self, reward: Reward, means: Floats) -> float:
-        if not isinstance(reward, Delay):
-            return 1.0
-        return float(means[self.rewards.index(count_jobs(reward))])
 
     def _notes(self, sample: Outcome) -> Iterator[Note]:
         assert isinstance(sample, Sample)

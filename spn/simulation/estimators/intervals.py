@@ -80,7 +80,8 @@ class VarianceComponent:
 class Interval:
     """A Student-t confidence interval from ``samples`` rows.
 
-    For a sum or difference, ``magnitude`` is the size of its terms; otherwise it is 0.
+    For a sum or difference, ``magnitude`` is the size of its terms; otherwise it is 0. ``gain`` is
+    the factor by which control variates have reduced the variance.
     """
 
     value: float
@@ -89,6 +90,7 @@ class Interval:
     samples: int
     magnitude: float = 0.0
     parts: tuple[VarianceComponent, ...] = ()
+    gain: float = 1.0
 
     @property
     def correlation(self) -> float:
@@ -246,11 +248,8 @@ def jackknife(
     n = len(rows)
     if n < 2:
         return VarianceComponent(variance=math.inf, freedom=1)
-    others = rows.sum(axis=0) - rows
-    leave_one_out = np.array([function(means) for means in others[:, 1:] / others[:, :1]])
-    if not np.isfinite(leave_one_out).all() or not math.isfinite(centre):
+    if (pseudo := compute_pseudo_values(rows, function, centre)) is None:
         return VarianceComponent(variance=math.nan, freedom=n - 1)
-    pseudo = n * centre - (n - 1) * leave_one_out
     variance = float(np.var(pseudo, ddof=1)) / n
     if later is not None:
         shift = max((abs(function(row[1:] / row[0]) - centre) for row in later), default=0.0)
@@ -267,6 +266,15 @@ def jackknife(
         correlation=correlation,
         third=_third_moment(pseudo, variance),
     )
+
+
+def compute_pseudo_values(rows: Floats, function: Function, centre: float) -> Floats | None:
+    """Return the pseudo-value of each row, or None if any is undefined."""
+    others = rows.sum(axis=0) - rows
+    leave_one_out = np.array([function(means) for means in others[:, 1:] / others[:, :1]])
+    if not np.isfinite(leave_one_out).all() or not math.isfinite(centre):
+        return None
+    return len(rows) * centre - (len(rows) - 1) * leave_one_out
 
 
 def _effective_fraction(correlation: float) -> float:

@@ -32,9 +32,7 @@ from spn.simulation.estimators.batch_means import (
     REPLICATIONS,
     STREAMS,
     Batches,
-    ClassEstimate,
     NotErgodicError,
-    Sample,
 )
 from spn.simulation.estimators.intervals import (
     Function,
@@ -45,6 +43,7 @@ from spn.simulation.estimators.intervals import (
     jackknife,
 )
 from spn.simulation.estimators.recurrent_classes import MarkingGraph
+from spn.simulation.estimators.samples import ClassEstimate, Sample
 from spn.simulation.parallel import ReplicationRunner
 from spn.simulation.record import FinalState
 from spn.simulation.remote import Replicator

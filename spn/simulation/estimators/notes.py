@@ -22,10 +22,11 @@ from spn.core.note import GROWTH_KINDS, Note, NoteKind, merge_notes
 from spn.core.result import Result
 from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.assessment import Assessment
-from spn.simulation.estimators.batch_means import REPLICATIONS, Outcome, get_mean_activity
+from spn.simulation.estimators.batch_means import REPLICATIONS
 from spn.simulation.estimators.convergence.events import extrapolate_firings, list_unfired
 from spn.simulation.estimators.convergence.facts import RUN_LONGER, NetFacts
 from spn.simulation.estimators.recurrent_classes import MarkingGraph
+from spn.simulation.estimators.samples import Outcome, get_mean_activity
 from spn.simulation.estimators.stopping import MAX_BATCH_CORRELATION
 from spn.simulation.remote import OBSERVED
 

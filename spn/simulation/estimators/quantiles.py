@@ -102,6 +102,7 @@ def spanning_interval(
         confidence=confidence,
         samples=samples,
         parts=source.parts if source is not None else (),
+        gain=source.gain if source is not None else 1.0,
         low=low,
         high=high,
         share=share,

@@ -16,6 +16,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
+from functools import cached_property
 from typing import Any
 
 import numpy as np
@@ -25,10 +26,12 @@ from spn.core.immutable import immutable
 from spn.simulation.estimators.assessment import MARGIN
 from spn.simulation.estimators.averages import AverageEstimation
 from spn.simulation.estimators.base import Estimates
-from spn.simulation.estimators.batch_means import GROUPS, Batches, Outcome, Sample
+from spn.simulation.estimators.batch_means import GROUPS, Batches
+from spn.simulation.estimators.checks import Checks
 from spn.simulation.estimators.convergence.drift import check_drift
 from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, Problem, Severity
 from spn.simulation.estimators.convergence.rules import check_short_runs
+from spn.simulation.estimators.samples import Outcome, Sample
 from spn.simulation.estimators.stopping import MIN_PLANNED_GROWTH, Decision
 
 WARM_UP_BATCHES = GROUPS // 4  # for each GROUPS measured batches
@@ -93,16 +96,44 @@ class _ShortBatches(Batches):
         return len(runs[0]) * WARM_UP_BATCHES // self.first_count
 
 
+class _ShortRunChecks(Checks):
+    batches: _ShortBatches | None = None
+
+    def apply_rules(self, sample: Outcome) -> Iterator[Problem]:
+        # An event needs only as many firings as it takes for the interval to reflect it.
+        min_firings = MIN_RARE_EVENTS
+        if self.batches is not None and self.batches.has_whole_rounds:
+            # What happens once in every round, such as the update of a server, is not rare. The
+            # counters of the firings may lack the first batches after the warm-up.
+            min_firings = min(min_firings, sample.streams * sample.batches * 3 // 4)
+        for runs in sample.activity:
+            yield from check_short_runs(self.facts, runs, min_firings)
+
+    def diagnose_episodes(self, sample: Outcome, names: Iterable[str]) -> Iterator[Problem]:
+        # The slowest of many workers has a skewed step time, which 16 batches often show as a few
+        # episodes. The interval has been widened for them, so the run need not also be longer.
+        for problem in super().diagnose_episodes(sample, names):
+            if problem.severity is not Severity.INCONCLUSIVE:
+                yield problem
+
+
 class ShortRunEstimation(AverageEstimation):
     """Estimates long-run averages from short runs. Its `until` must be a :class:`ShortRuns`."""
 
     until: ShortRuns
-    _batches: _ShortBatches | None = None
+
+    @cached_property
+    def checks(self) -> _ShortRunChecks:
+        """The rules that apply to short runs."""
+        return _ShortRunChecks(self.constants)
+
+    def _use_controls(self) -> None:
+        """Do without control variates, since these runs have too few batches to fit them."""
 
     def _one_long_run(self) -> Outcome | None:
         self.reason = "long-run averages, by batches of short runs"
-        self._batches = _ShortBatches(self.simulator, None, runs=self.until.count)
-        return self._collect(self._batches)
+        self.checks.batches = _ShortBatches(self.simulator, None, runs=self.until.count)
+        return self._collect(self.checks.batches)
 
     def _judge(self, sample: Outcome) -> Decision:
         """Bring the runs to their minimum length before spending time on an assessment."""
@@ -131,20 +162,3 @@ class ShortRunEstimation(AverageEstimation):
 
     def _has_forgotten_start(self, sample: Outcome) -> bool:
         return True
-
-    def _apply_rules(self, sample: Outcome) -> Iterator[Problem]:
-        # An event needs only as many firings as it takes for the interval to reflect it.
-        min_firings = MIN_RARE_EVENTS
-        if self._batches is not None and self._batches.has_whole_rounds:
-            # What happens once in every round, such as the update of a server, is not rare. The
-            # counters of the firings may lack the first batches after the warm-up.
-            min_firings = min(min_firings, sample.streams * sample.batches * 3 // 4)
-        for runs in sample.activity:
-            yield from check_short_runs(self.facts, runs, min_firings)
-
-    def _diagnose_episodes(self, sample: Outcome, names: Iterable[str]) -> Iterator[Problem]:
-        # The slowest of many workers has a skewed step time, which 16 batches often show as a few
-        # episodes. The interval has been widened for them, so the run need not also be longer.
-        for problem in super()._diagnose_episodes(sample, names):
-            if problem.severity is not Severity.INCONCLUSIVE:
-                yield problem

@@ -46,14 +46,7 @@ from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.stamps import needs_records
 from spn.simulation.estimators.averages import AverageEstimation
-from spn.simulation.estimators.batch_means import (
-    FIRST_BATCH,
-    GROUPS,
-    STREAMS,
-    Batches,
-    Outcome,
-    Sample,
-)
+from spn.simulation.estimators.batch_means import FIRST_BATCH, GROUPS, STREAMS, Batches
 from spn.simulation.estimators.delay_quantiles import Pooled, estimate_quantile
 from spn.simulation.estimators.intervals import regroup
 from spn.simulation.estimators.quantiles import (
@@ -62,6 +55,7 @@ from spn.simulation.estimators.quantiles import (
     evaluate_at_quantile,
     spanning_interval,
 )
+from spn.simulation.estimators.samples import Outcome, Sample
 from spn.simulation.estimators.value_ranges import MIN_EFFORT
 from spn.simulation.streams import Simulator, Stream
 
@@ -197,6 +191,7 @@ class StalenessEstimation(AverageEstimation):
 
     def _one_long_run(self) -> Outcome | None:
         self.reason = "long-run averages and staleness, by batches of independent long runs"
+        self._use_controls()
         batch = max(FIRST_BATCH, len(self.model.net.transitions) // GROUPS)
         self._streams = [HistogramStream(self.simulator, k, batch) for k in range(STREAMS)]
         batches = Batches(self.simulator, self.options.warmup, self._streams, self._watched)

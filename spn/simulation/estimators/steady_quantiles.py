@@ -36,9 +36,8 @@ from spn.core.net.model import Net, transition_index
 from spn.simulation.control import SimulationStoppedError
 from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.averages import AverageEstimation
-from spn.simulation.estimators.base import PRECISION, collect_rewards
-from spn.simulation.estimators.batch_means import Outcome
 from spn.simulation.estimators.convergence.facts import Severity
+from spn.simulation.estimators.estimands import PRECISION, collect_rewards
 from spn.simulation.estimators.intervals import Function, Interval
 from spn.simulation.estimators.quantiles import (
     CLOSE,
@@ -50,6 +49,7 @@ from spn.simulation.estimators.quantiles import (
     is_integer_valued,
     spanning_interval,
 )
+from spn.simulation.estimators.samples import Outcome
 from spn.simulation.estimators.stopping import DOUBLE, STOP, Decision
 from spn.simulation.estimators.support import SupportFinder
 from spn.simulation.estimators.value_ranges import MIN_EFFORT
@@ -152,10 +152,10 @@ class SteadyStateQuantiles(AverageEstimation):
         """Create a simulator that estimates the distribution function at these cuts."""
         net = self.model.net
         bodies = [at_most(self.expression, x, self.given) for x in at]
-        self.rewards = collect_rewards(bodies, self.model)
+        self.estimands.rewards = collect_rewards(bodies, self.model)
         self.cuts = Cuts(at=tuple(at), shares=tuple(_share(b, net, self.rewards) for b in bodies))
-        self.functions = {m.name: self._function(m) for m in self.model.measures}
-        self.magnitudes = {}
+        self.estimands.functions = {m.name: self._function(m) for m in self.model.measures}
+        self.estimands.magnitudes = {}
         return Simulator(
             net, self.rewards, self.options.seed, self.control, self.support_finder.engine
         )

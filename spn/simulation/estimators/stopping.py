@@ -25,8 +25,8 @@ from collections.abc import Sequence
 
 from spn.core.immutable import immutable
 from spn.simulation.estimators.assessment import MARGIN, Assessment
-from spn.simulation.estimators.batch_means import Outcome
 from spn.simulation.estimators.convergence.facts import LONG_RUN, Severity
+from spn.simulation.estimators.samples import Outcome
 from spn.simulation.estimators.value_ranges import MIN_EFFORT
 
 STOP = (1.0,)
@@ -38,6 +38,10 @@ MIN_PLANNED_GROWTH = 1.2
 # Batches are too short above this lag-1 autocorrelation. The value is a judgement: for 64
 # independent rows, it is 2.4 standard errors, so a lower one would often prolong a sound run.
 MAX_BATCH_CORRELATION = 0.3
+# Control variates show their worth once a batch is longer than the memory of the net, and a rare
+# event has occurred often. By judgement, both hold at this effort and relative half-width.
+MATURE_EFFORT = 200_000
+MATURE_WIDTH = 0.05
 
 
 @immutable()
@@ -128,3 +132,13 @@ def has_independent_batches(assessment: Assessment) -> bool:
         or assessment.is_negligible(name)
         for name, interval in assessment.relevant().items()
     )
+
+
+def may_gain_by_controls(assessment: Assessment) -> bool:
+    """Return whether control variates narrow the interval that would be furthest from its target."""
+    intervals = assessment.relevant()
+    varying = sorted(intervals.keys() - assessment.unseen.keys())
+    if assessment.effort < MATURE_EFFORT or not varying:
+        return assessment.effort < MIN_EFFORT
+    worst = intervals[max(varying, key=lambda x: assessment.excess(x) ** 2 * intervals[x].gain)]
+    return worst.gain > 1 or worst.relative() > MATURE_WIDTH

@@ -14,6 +14,7 @@ import math
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from functools import cached_property, partial
+from typing import ClassVar
 
 import numpy as np
 
@@ -34,9 +35,11 @@ from spn.core.net import semantics
 from spn.core.net.absorbing import describe_uncounted_firings, make_absorbing
 from spn.core.net.model import initial_marking, timed_transitions
 from spn.core.note import Note, NoteKind
-from spn.simulation.estimators.base import SHORT_TRAJECTORY, Estimation
-from spn.simulation.estimators.batch_means import Outcome, Sample
+from spn.simulation.estimators.base import Estimation
+from spn.simulation.estimators.checks import Checks
+from spn.simulation.estimators.constants import ConstantRewards
 from spn.simulation.estimators.convergence.facts import Problem
+from spn.simulation.estimators.groups import SHORT_TRAJECTORY, count_repeats, fill_group
 from spn.simulation.estimators.intervals import (
     averages,
     unobserved_probability_bound,
@@ -44,6 +47,7 @@ from spn.simulation.estimators.intervals import (
 )
 from spn.simulation.estimators.quantiles import evaluate_at_quantile, order_statistic_interval
 from spn.simulation.estimators.recurrent_classes import closed_classes, marking_graph
+from spn.simulation.estimators.samples import Outcome, Sample
 from spn.simulation.estimators.transient import (
     at_times,
     length,
@@ -61,8 +65,52 @@ TIMES_PER_SET_UP = 4  # Stopping this often counts like setting up one trajector
 PASSAGE_REPEATS = 32  # Passages are repeated in Python, so larger groups would gain little.
 
 
+class TransientConstants(ConstantRewards):
+    """Bounds the transient values that were the same in all replications."""
+
+    @cached_property
+    def _has_certain_start(self) -> bool:
+        """Whether nothing can fire at time 0, so that every run is then in the initial marking."""
+        net = self.model.net
+        if semantics.is_vanishing(semantics.rules(net), initial_marking(net)):
+            return False
+        return all(t.scale == ONE and t.distribution.cdf(0.0) == 0 for t in timed_transitions(net))
+
+    def may_vary(self, reward: Reward, value: float) -> bool:
+        """Return whether what a value accumulates can vary."""
+        assert isinstance(reward, Horizon)
+        if reward.end == 0 and self._has_certain_start:
+            return False
+        scale = length(reward) if reward.total else 1.0
+        return any(
+            self.value_ranges.may_vary(inner, value / scale)
+            for inner in ratio(reward.measure, self.model.net).numerators
+        )
+
+    def bound(self, sample: Outcome, reward: Reward) -> float:
+        """Use a Poisson bound for firing rates and a binomial bound for other measures."""
+        assert isinstance(reward, Horizon)
+        inner = ratio(reward.measure, self.model.net).numerators[0]
+        scale = length(reward) if reward.total else 1.0
+        if isinstance(inner, FiringRate):
+            if constant(inner.value) != 1 or reward.start is None:
+                return math.inf
+            exposure = sample.replications * length(reward)
+            return scale * unobserved_rate_bound(
+                self.assessment.options.confidence, exposure, streams=1
+            )
+        low, high = self.value_ranges.range(inner) or (0.0, math.inf)
+        return (
+            scale
+            * (high - low)
+            * unobserved_probability_bound(self.assessment.options.confidence, sample.replications)
+        )
+
+
 class TransientEstimation(Estimation):
     """Estimates transient measures from independent replications."""
+
+    constants_type: ClassVar[type[ConstantRewards]] = TransientConstants
 
     def _simulator(self, engine: EngineChoice) -> Simulator:
         self.value_ranges = ValueRanges(self.graph, closed=False)
@@ -76,51 +124,15 @@ class TransientEstimation(Estimation):
 
     def _sample(self) -> Outcome | None:
         self.reason = "transient values, by independent replications"
+        self._use_controls()
         task = partial(at_times, queries=self.rewards)
         # A single trajectory returns to Python at each time. With the 41 times of a curve, that
         # costs so much that longer trajectories are also worth repeating in the kernel.
         times = {reward.end for reward in self.rewards if isinstance(reward, Horizon)}
         max_firings = SHORT_TRAJECTORY * max(1, len(times) // TIMES_PER_SET_UP)
-        repeats = self._count_repeats(max_firings)
-        return self._replicate(task, repeats if repeats > 1 else self._fill_group())
-
-    def _replication_end(self) -> float:
-        return max(float(reward.end) for reward in self.rewards if isinstance(reward, Horizon))
-
-    @cached_property
-    def _has_certain_start(self) -> bool:
-        """Whether nothing can fire at time 0, so that every run is then in the initial marking."""
-        net = self.model.net
-        if semantics.is_vanishing(semantics.rules(net), initial_marking(net)):
-            return False
-        return all(t.scale == ONE and t.distribution.cdf(0.0) == 0 for t in timed_transitions(net))
-
-    def _may_vary(self, reward: Reward, value: float) -> bool:
-        assert isinstance(reward, Horizon)
-        if reward.end == 0 and self._has_certain_start:
-            return False
-        scale = length(reward) if reward.total else 1.0
-        return any(
-            self.value_ranges.may_vary(inner, value / scale)
-            for inner in ratio(reward.measure, self.model.net).numerators
-        )
-
-    def _bound_constant_reward(self, sample: Outcome, reward: Reward) -> float:
-        """Use a Poisson bound for firing rates and a binomial bound for other measures."""
-        assert isinstance(reward, Horizon)
-        inner = ratio(reward.measure, self.model.net).numerators[0]
-        scale = length(reward) if reward.total else 1.0
-        if isinstance(inner, FiringRate):
-            if constant(inner.value) != 1 or reward.start is None:
-                return math.inf
-            exposure = sample.replications * length(reward)
-            return scale * unobserved_rate_bound(self.options.confidence, exposure, streams=1)
-        low, high = self.value_ranges.range(inner) or (0.0, math.inf)
-        return (
-            scale
-            * (high - low)
-            * unobserved_probability_bound(self.options.confidence, sample.replications)
-        )
+        end = float(max(times))
+        repeats = count_repeats(self.simulator, end, max_firings)
+        return self._replicate(task, repeats if repeats > 1 else fill_group(self.simulator, end))
 
     def _notes(self, sample: Outcome) -> Iterable[Note]:
         yield from super()._notes(sample)
@@ -130,8 +142,58 @@ class TransientEstimation(Estimation):
                 yield Note(message, NoteKind.UNUSED_OPTION, tuple(self.functions), (name,))
 
 
+class _PassageConstants(ConstantRewards):
+    def may_vary(self, reward: Reward, value: float) -> bool:
+        """Treat an observed probability of 0 or 1 as uncertain, but a constant time as exact."""
+        assert isinstance(reward, Passage)
+        if reward.reward is not None:
+            return value == 0 and self.value_ranges.range(accumulated_reward(reward)) != (0, 0)
+        return reward.is_probability
+
+    def bound(self, sample: Outcome, reward: Reward) -> float:
+        assert isinstance(reward, Passage)
+        if reward.reward is not None:
+            return math.inf  # Nothing bounds what a rare run accumulates.
+        return unobserved_probability_bound(self.assessment.options.confidence, sample.replications)
+
+
+class _PassageChecks(Checks):
+    def __init__(
+        self, constants: ConstantRewards, mean_columns: list[int], *, are_all_infinite: bool
+    ) -> None:
+        super().__init__(constants)
+        self.mean_columns = mean_columns
+        self.are_all_infinite = are_all_infinite
+
+    def diagnose_replications(self, sample: Outcome) -> list[Problem]:
+        if self.are_all_infinite:
+            return []
+        return super().diagnose_replications(sample)
+
+    def measure_skewness(self, sample: Outcome, name: str) -> float:
+        """Use single passage times, since the sums of a few groups can hide a heavy tail."""
+        assert isinstance(sample, Sample)
+        terms = self.facts.terms[name]
+        times = sample.each[
+            :, [1 + k for k in self.mean_columns if self.estimands.rewards[k] in terms]
+        ]
+        with np.errstate(all="ignore"):  # The times can be infinite or equal.
+            centred = times - times.mean(axis=0)
+            skewnesses = (centred**3).sum(axis=0) / (centred**2).sum(axis=0) ** 1.5
+        return float(np.nanmax([super().measure_skewness(sample, name), *skewnesses]))
+
+
 class PassageEstimation(TransientEstimation):
     """Estimates first-passage measures that share one target condition."""
+
+    constants_type = _PassageConstants
+
+    @cached_property
+    def checks(self) -> Checks:
+        """The rules for passage times."""
+        return _PassageChecks(
+            self.constants, self._mean_columns, are_all_infinite=self._are_all_infinite
+        )
 
     def _simulator(self, engine: EngineChoice) -> Simulator:
         self.passages = [passage for passage in self.rewards if isinstance(passage, Passage)]
@@ -145,18 +207,16 @@ class PassageEstimation(TransientEstimation):
 
     def _sample(self) -> Outcome | None:
         self.reason = "first passages, by independent replications"
-        horizon = self._replication_end()
+        self._use_controls()
+        # A run that misses the target may never end.
+        horizon = 0.0 if self._are_all_infinite else passage_horizon(self.rewards)
         task = partial(
             run_until,
             queries=self.rewards,
             condition=self.condition,
             horizon=horizon,
         )
-        return self._replicate(task, min(self._fill_group(), PASSAGE_REPEATS))
-
-    def _replication_end(self) -> float:
-        # A run that misses the target may never end.
-        return 0.0 if self._are_all_infinite else passage_horizon(self.rewards)
+        return self._replicate(task, min(fill_group(self.simulator, horizon), PASSAGE_REPEATS))
 
     @property
     def _are_all_infinite(self) -> bool:
@@ -211,21 +271,6 @@ class PassageEstimation(TransientEstimation):
             if passage.quantile is not None:
                 self._estimate_quantile(passage, sample.each[:, 1 + k])
 
-    def _diagnose_replications(self, sample: Outcome) -> list[Problem]:
-        if self._are_all_infinite:
-            return []
-        return super()._diagnose_replications(sample)
-
-    def _skewness(self, sample: Outcome, name: str) -> float:
-        """Use single passage times, since the sums of a few groups can hide a heavy tail."""
-        assert isinstance(sample, Sample)
-        terms = self.facts.terms[name]
-        times = sample.each[:, [1 + k for k in self._mean_columns if self.rewards[k] in terms]]
-        with np.errstate(all="ignore"):  # The times can be infinite or equal.
-            centred = times - times.mean(axis=0)
-            skewnesses = (centred**3).sum(axis=0) / (centred**2).sum(axis=0) ** 1.5
-        return float(np.nanmax([super()._skewness(sample, name), *skewnesses]))
-
     def _estimate_quantile(self, passage: Passage, times: Floats) -> None:
         """Set the intervals of the measures that depend on a quantile of the passage `times`."""
         assert passage.quantile is not None
@@ -236,19 +281,6 @@ class PassageEstimation(TransientEstimation):
                     order_statistic_interval, times, float(passage.quantile), function=function
                 )
                 self.assessment.set_quantile(measure.name, estimate)
-
-    def _may_vary(self, reward: Reward, value: float) -> bool:
-        """Treat an observed probability of 0 or 1 as uncertain, but a constant time as exact."""
-        assert isinstance(reward, Passage)
-        if reward.reward is not None:
-            return value == 0 and self.value_ranges.range(accumulated_reward(reward)) != (0, 0)
-        return reward.is_probability
-
-    def _bound_constant_reward(self, sample: Outcome, reward: Reward) -> float:
-        assert isinstance(reward, Passage)
-        if reward.reward is not None:
-            return math.inf  # Nothing bounds what a rare run accumulates.
-        return unobserved_probability_bound(self.options.confidence, sample.replications)
 
     def _notes(self, sample: Outcome) -> Iterable[Note]:
         assert isinstance(sample, Sample)

@@ -46,7 +46,7 @@ from spn.routes.jobs.delays import check_token_delays
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Engine, StopReason
 from spn.simulation.estimators.recurrent_classes import closed_classes
-from spn.simulation.record import FinalState
+from spn.simulation.record import FinalState, read_controls, stack_controls, sum_controls
 from spn.simulation.remote import Replicator
 from spn.simulation.streams import Simulator
 
@@ -219,12 +219,13 @@ def _sum_trajectories(
     """
     if count > 1 and isinstance(engine, CompiledTrajectory):
         simulator.control.check()
-        sums, firings = engine.replicate(times, count)
+        sums, controls, firings = engine.replicate(times, count)
         simulator.control.count(firings)
     else:
         start = engine.snapshot() if count > 1 else None
         sums = np.zeros((2, len(times), len(simulator.rewards)))
         firings = 0
+        parts = []
         for _ in range(count):
             if start is not None:
                 engine.restore(start, draws=False)
@@ -232,9 +233,16 @@ def _sum_trajectories(
                 simulator.run(engine, 2**62, time)
                 sums[:, k] += engine.totals(), engine.rates()
             firings += engine.firings
+            parts.append(read_controls(engine))
+        controls = sum_controls(parts)
     earlier = firings - engine.firings
     return sums, FinalState(
-        key=None, marking=engine.marking, absorbed=False, size=0, earlier_firings=earlier
+        key=None,
+        marking=engine.marking,
+        absorbed=False,
+        size=0,
+        earlier_firings=earlier,
+        controls=controls,
     )
 
 
@@ -294,9 +302,13 @@ def run_until(
             return totals[:, simulator.rewards.index(accumulated_reward(query))]
         return times if query.within is None else (times <= float(query.within)).astype(float)
 
+    # With a single deadline, the time itself is not needed, and the controls should end there too.
+    deadlines = {query.within for query in passages}
+    end = horizon if len(deadlines) == 1 and None not in deadlines else math.inf
+
     def passage_time(engine: Engine) -> float:
         firings = FIRST_CHECK
-        while simulator.run(engine, firings, np.inf) is not StopReason.STILL:
+        while simulator.run(engine, firings, end) is StopReason.FIRINGS:
             if engine.time > horizon or any(engine.marking in c.markings for c in traps):
                 return math.inf
             firings *= 2
@@ -307,19 +319,26 @@ def run_until(
         times = np.empty(repeats)
         totals = np.full((repeats, len(simulator.rewards)), math.inf)
         endings = np.zeros((repeats, len(outcomes)))
+        controls = []
         firings = 0
         for k in range(repeats):
             if start is not None:
                 firings += engine.firings
                 engine.restore(start, draws=False)
             times[k] = passage_time(engine)
+            controls.append(read_controls(engine))
             if simulator.rewards and times[k] < math.inf:
                 totals[k] = engine.totals()
             if outcomes and times[k] < math.inf:
                 endings[k] = read_outcomes(engine.marking)
         columns = [read_column(query, times, totals, endings) for query in passages]
         return np.column_stack([np.ones(repeats), *columns]), FinalState(
-            key=None, marking=engine.marking, absorbed=False, size=0, earlier_firings=firings
+            key=None,
+            marking=engine.marking,
+            absorbed=False,
+            size=0,
+            earlier_firings=firings,
+            controls=stack_controls(controls),
         )
 
     return replicate

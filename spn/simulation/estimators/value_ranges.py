@@ -45,6 +45,7 @@ class ValueRanges:
     """
 
     def __init__(self, graph: MarkingGraph | None, *, closed: bool) -> None:
+        self.has_graph = graph is not None
         self._ranges: dict[Reward, Range | None] = {}
         self._rules = None if graph is None else semantics.rules(graph.net)
         self._markings: tuple[Marking, ...] = ()

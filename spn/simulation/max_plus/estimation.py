@@ -11,18 +11,21 @@ import numpy as np
 
 from spn.core.arrays import Floats
 from spn.core.expr.linear import linear_form
-from spn.core.expr.nodes import Node
 from spn.core.measure import FiringRate, Reward, RunningClocks, TimeAverage
 from spn.core.net.model import transition_index
 from spn.core.note import Note
 from spn.simulation.common_random_numbers import describe_replications
 from spn.simulation.control import Control
 from spn.simulation.engines.protocol import Counter
-from spn.simulation.estimators.base import PRECISION, Estimation
-from spn.simulation.estimators.batch_means import BIAS_PER_DRIFT, Outcome, Sample
+from spn.simulation.estimators.base import Estimation
+from spn.simulation.estimators.checks import Checks
+from spn.simulation.estimators.constants import ConstantRewards
 from spn.simulation.estimators.convergence.facts import Problem, Severity
 from spn.simulation.estimators.convergence.tails import check_moments, check_tails
+from spn.simulation.estimators.estimands import PRECISION
 from spn.simulation.estimators.intervals import Function, averages
+from spn.simulation.estimators.recurrent_classes import MarkingGraph
+from spn.simulation.estimators.samples import BIAS_PER_DRIFT, Outcome, Sample
 from spn.simulation.estimators.stopping import Decision
 from spn.simulation.estimators.value_ranges import ValueRanges
 from spn.simulation.max_plus.graph import NoRecursionError, PrecedenceGraph
@@ -134,11 +137,58 @@ def _round_up(value: float) -> int:
     return 1 << math.ceil(math.log2(value))
 
 
+class _CycleConstants(ConstantRewards):
+    def may_vary(self, reward: object, value: float) -> bool:
+        return False  # Every operation runs in every cycle.
+
+    def may_pause(self, reward: object) -> bool:
+        return False  # The rule on tails covers the long delays that were not drawn.
+
+
+class _CycleChecks(Checks):
+    def __init__(self, constants: ConstantRewards, runs: Runs, firings: Floats) -> None:
+        super().__init__(constants)
+        self._runs = runs
+        self._firings = firings
+
+    def apply_rules(self, sample: Outcome) -> Iterator[Problem]:
+        facts = self.facts
+        firings = self._runs.cycles * self._firings
+        counters = np.zeros((len(Counter), len(firings)))
+        counters[Counter.FIRINGS] = firings
+        counters[Counter.STARTS] = np.where(facts.variances > 0, firings, 0.0)
+        counters[Counter.CLOCK_TIME] = firings * facts.mean_delays
+        yield from check_moments(facts, counters, running=np.ones(len(firings)))
+        yield from check_tails(facts, counters, sample.exposure)
+        measures = frozenset(
+            x for x in self.estimands.functions if not self._is_ratio_of_rates(sample, x)
+        )
+        yield Problem(Severity.MINOR, "", measures, self._runs.bias)
+
+    def _is_ratio_of_rates(self, sample: Outcome, name: str) -> bool:
+        """Return whether the cycle time cancels out of a measure, which is then exact."""
+        if not all(isinstance(reward, FiringRate) for reward in self.facts.terms[name]):
+            return False
+        rates = sample.averages()
+        return self.estimands.functions[name](2 * rates) == self.estimands.functions[name](rates)
+
+    def check_ergodicity(self, sample: Outcome, graph: MarkingGraph | None) -> None:
+        """Accept all runs: a strongly connected graph has a single cycle time."""
+
+
 class MaxPlusEstimation(Estimation):
     """Estimates throughputs, utilisations and mean token counts. The net may be folded.
 
     Any step may raise NoRecursionError.
     """
+
+    constants_type = _CycleConstants
+    has_magnitudes = False  # They may need the mean of an absolute value.
+
+    @cached_property
+    def checks(self) -> Checks:
+        """The rules on the tails of delays; a marked graph needs no others."""
+        return _CycleChecks(self.constants, self._runs, self._firings)
 
     @cached_property
     def _precedence(self) -> PrecedenceGraph:
@@ -205,37 +255,6 @@ class MaxPlusEstimation(Estimation):
         if any(isinstance(reward, TimeAverage) for reward in self.facts.terms[name]):
             change = self._runs.estimate_change(self.functions[name])
             self.assessment.allow_for_bias(name, BIAS_PER_DRIFT * change)
-
-    def _check_ergodicity(self, sample: Outcome) -> None:
-        """Accept all runs: a strongly connected graph has a single cycle time."""
-
-    def _may_vary(self, reward: object, value: float) -> bool:
-        return False  # Every operation runs in every cycle.
-
-    def _may_pause(self, reward: object) -> bool:
-        return False  # The rule on tails covers the long delays that were not drawn.
-
-    def _list_magnitudes(self) -> dict[str, Node]:
-        return {}  # They may need the mean of an absolute value.
-
-    def _apply_rules(self, sample: Outcome) -> Iterator[Problem]:
-        facts = self.facts
-        firings = self._runs.cycles * self._firings
-        counters = np.zeros((len(Counter), len(firings)))
-        counters[Counter.FIRINGS] = firings
-        counters[Counter.STARTS] = np.where(facts.variances > 0, firings, 0.0)
-        counters[Counter.CLOCK_TIME] = firings * facts.mean_delays
-        yield from check_moments(facts, counters, running=np.ones(len(firings)))
-        yield from check_tails(facts, counters, sample.exposure)
-        measures = frozenset(x for x in self.functions if not self._is_ratio_of_rates(sample, x))
-        yield Problem(Severity.MINOR, "", measures, self._runs.bias)
-
-    def _is_ratio_of_rates(self, sample: Outcome, name: str) -> bool:
-        """Return whether the cycle time cancels out of a measure, which is then exact."""
-        if not all(isinstance(reward, FiringRate) for reward in self.facts.terms[name]):
-            return False
-        rates = sample.averages()
-        return self.functions[name](2 * rates) == self.functions[name](rates)
 
     def _describe_method(self) -> str:
         return "max-plus recursion"

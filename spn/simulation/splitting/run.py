@@ -40,17 +40,12 @@ from spn.routes.open_questions import require_measures
 from spn.simulation.control import Control, Progress, SimulationStoppedError
 from spn.simulation.engines.protocol import Engine
 from spn.simulation.estimators.base import Estimation
-from spn.simulation.estimators.batch_means import (
-    Batches,
-    NotErgodicError,
-    Outcome,
-    Replications,
-    sum_activity,
-)
+from spn.simulation.estimators.batch_means import Batches, NotErgodicError, Replications
 from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, Problem, Severity
 from spn.simulation.estimators.intervals import unobserved_probability_bound
+from spn.simulation.estimators.samples import Outcome, sum_activity
 from spn.simulation.estimators.stopping import DOUBLE, Decision
-from spn.simulation.estimators.terminating import TransientEstimation
+from spn.simulation.estimators.terminating import TransientConstants, TransientEstimation
 from spn.simulation.estimators.transient import check_measures_supported, length, transient_rewards
 from spn.simulation.estimators.value_ranges import ValueRanges
 from spn.simulation.options import SimulationOptions, check_engine, check_options, check_types
@@ -504,10 +499,19 @@ class _LongRun(_Split):
         )
 
 
+class _SplitConstants(TransientConstants):
+    def may_vary(self, reward: Reward, value: float) -> bool:
+        return value == 0 or not isinstance(reward, Horizon) or super().may_vary(reward, value)
+
+    def bound(self, sample: Outcome, reward: Reward) -> float:
+        return unobserved_probability_bound(self.assessment.options.confidence, sample.replications)
+
+
 class _ToHorizon(_Split, TransientEstimation):
     """Estimates measures with a finite horizon from independent split replications."""
 
     HOW: ClassVar[str] = "up to a time, by independent replications"
+    constants_type = _SplitConstants
 
     def _simulator(self, engine: EngineChoice) -> SplittingSimulator:
         self.value_ranges = ValueRanges(self.graph, closed=False)
@@ -562,12 +566,3 @@ class _ToHorizon(_Split, TransientEstimation):
 
     def _total(self, tally: Tally, k: int) -> float:
         return float(tally.sums["sum"][k])
-
-    def _replication_end(self) -> float:
-        return self.sort.horizon
-
-    def _may_vary(self, p: Reward, value: float) -> bool:
-        return value == 0 or not isinstance(p, Horizon) or super()._may_vary(p, value)
-
-    def _bound_constant_reward(self, sample: Outcome, p: Reward) -> float:
-        return unobserved_probability_bound(self.options.confidence, sample.replications)

@@ -161,7 +161,6 @@ def test_doubtful_iperf(tmp_path):
         ("bucket_cap_mb", "name it bucket"),
         ("precision", "ignored: precision"),
         ("gpus_per_node", "name it per_node"),
-        ("nodes", "ignored: nodes"),
         ("model", "ignored: model"),
         ("data", "ignored: data"),
         ("run_id", None),

@@ -14,7 +14,7 @@ import spn
 from spn.core import budget
 from spn.core.compiled import compile_net
 from spn.simulation.engines.compiled import CompiledTrajectory
-from spn.simulation.estimators.base import collect_rewards
+from spn.simulation.estimators.estimands import collect_rewards
 from tests.simulation.engines.test_agreement import observe_run, pair, same
 
 WORKERS = """

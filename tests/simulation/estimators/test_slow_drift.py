@@ -127,7 +127,7 @@ def test_halves_of_the_replications_show_a_drift(monkeypatch):
 
 def test_longer_runs_show_a_change_after_the_replications(monkeypatch):
     """The work is twice as fast from the time 15,000, after about 35,000 firings."""
-    monkeypatch.setattr("spn.simulation.estimators.base.check_long_runs", lambda *_, **__: ())
+    monkeypatch.setattr("spn.simulation.estimators.checks.check_long_runs", lambda *_, **__: ())
     monkeypatch.setattr(OneWayCheck, "find_problems", lambda *_, **__: ())
     text = f"""{QUEUE} place cold = 1  timed serve : q -> ~ exp(rate = 2)
         timed warm : cold -> ~ det(15000)  timed work : -> ~ uniform(0.9, 1.1) speed 2 - #cold

@@ -52,6 +52,10 @@ MAX_SHARE = 0.999  # keeps the bias finite even if a moment is infinite
 # holds for an exponential tail that `check_tails` accepts. The factor is 1.6 for a Pareto shape of
 # 2.5, and between 2 and 3 for a lognormal distribution with a coefficient of variation of 3.
 MIN_LIGHT_DECAY = 5.0
+# A square is light if so many draws miss less than this share of its mean, by judgement. That holds
+# for a lognormal distribution with a coefficient of variation of 1, but not of 1.5.
+TYPICAL_DRAWS = 300_000
+MAX_LIGHT_SHARE = 0.01
 
 
 def check_moments(facts: NetFacts, counters: Floats, running: Floats) -> Iterator[Problem]:
@@ -141,8 +145,6 @@ class UnseenWaiting:
         self.is_preempted = _is_preempted(facts, counters, runs * (1 + self.clocks))
         draws = facts.pool(self.draws)
         has_tail = (draws > 0) & (facts.variances > 0) & np.isfinite(facts.variances)
-        has_tail &= ~self.is_preempted
-        has_tail[facts.graph.sources] = False  # A long gap between arrivals leaves no backlog.
         self.heavy = [
             i for i in facts.representatives if has_tail[i] and self._is_heavy(i, draws[i])
         ]
@@ -165,6 +167,9 @@ class UnseenWaiting:
         shares = {}
         effects = {}
         for i in self.heavy:
+            # A long gap between arrivals leaves no backlog.
+            if self.is_preempted[i] or i in facts.graph.sources:
+                continue
             members = facts.list_influencing(reward, i)
             if not (draws := self.draws[members].sum()):
                 continue
@@ -233,21 +238,34 @@ class UnseenWaiting:
         return min(spare)
 
     def _find_unseen_share(self, i: int, draws: float, order: int, longest: float) -> float:
-        """Return the share of a delay's moment of some `order` beyond the quantile 1 - 3 / `draws`.
+        """Apply :func:`find_unseen_share` to a transition, with `longest` in seconds."""
+        longest /= self.facts.mean_delays[i]
+        return find_unseen_share(self.facts.distribution(i), draws, order, longest)
 
-        Delays count with at most `longest` seconds.
-        """
-        values, probabilities = _discretise(_remove_scale(self.facts.distribution(i)))
-        values = np.minimum(values, longest / self.facts.mean_delays[i])
-        moments = np.cumsum(np.r_[0, probabilities * values**order])
-        levels = [RULE_OF_THREE / draws, *LAST_DECADES]
-        unseen, *last = np.interp(levels, np.cumsum(np.r_[0, probabilities]), moments)
-        # With a Pareto shape of 2.1, a fifth of the second moment lies beyond the last cell. The
-        # parts of successive decades form a geometric series, whose sum gives that rest.
-        outer, inner = np.diff(last)
-        ratio = min(outer / inner, MAX_SHARE)
-        rest = outer * ratio / (1 - ratio) - last[0]
-        return float(min((unseen + rest) / (moments[-1] + rest), MAX_SHARE))
+
+def has_light_square(distribution: Distribution) -> bool:
+    """Return whether the mean of the squares of a run's draws is nearly normal."""
+    return find_unseen_share(distribution, TYPICAL_DRAWS, 2) < MAX_LIGHT_SHARE
+
+
+def find_unseen_share(
+    distribution: Distribution, draws: float, order: int, longest: float = math.inf
+) -> float:
+    """Return the share of a delay's moment of some `order` beyond the quantile 1 - 3 / `draws`.
+
+    Delays count with at most `longest` times their mean.
+    """
+    values, probabilities = _discretise(_remove_scale(distribution))
+    values = np.minimum(values, longest)
+    moments = np.cumsum(np.r_[0, probabilities * values**order])
+    levels = [RULE_OF_THREE / draws, *LAST_DECADES]
+    unseen, *last = np.interp(levels, np.cumsum(np.r_[0, probabilities]), moments)
+    # With a Pareto shape of 2.1, a fifth of the second moment lies beyond the last cell. The
+    # parts of successive decades form a geometric series, whose sum gives that rest.
+    outer, inner = np.diff(last)
+    ratio = min(outer / inner, MAX_SHARE)
+    rest = outer * ratio / (1 - ratio) - last[0]
+    return float(min((unseen + rest) / (moments[-1] + rest), MAX_SHARE))
 
 
 def _find_tail(distribution: Distribution, negligible: float) -> tuple[float, float]:

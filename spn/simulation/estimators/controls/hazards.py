@@ -1,0 +1,149 @@
+"""The markings in which one more firing causes a measured event, and tables of hazards.
+
+For ``time until #down >= 2``, a failure is fatal while ``#down + 1 >= 2``. Any such condition gives
+a valid control, so a poor guess costs only time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from functools import lru_cache
+from itertools import islice
+
+import numpy as np
+
+from spn.core.arrays import Floats
+from spn.core.compiled.dependency import all_token_changes
+from spn.core.compiled.program import Programs
+from spn.core.distributions.base import Distribution
+from spn.core.expr.linear import linear_form
+from spn.core.expr.nodes import (
+    COMPARISONS,
+    LOGICAL,
+    Binary,
+    BinaryOp,
+    Node,
+    Number,
+    Tokens,
+    Unary,
+    UnaryOp,
+    balanced_tree,
+    children,
+    places_of,
+    rebuild_expression,
+    walk,
+)
+from spn.core.grouping import group_pairs, index_items
+from spn.core.net.enabling import enabling_condition
+from spn.core.net.model import INPUT, Immediate, Net, Timed, find_arc_places
+from spn.kernels import HazardGrid
+
+# The kernel evaluates each condition whenever one of its places changes, so there must be few.
+MAX_NODES = 200  # of all conditions together
+MAX_TRIGGERS = 64
+MAX_IMMEDIATES = 2  # between a timed firing and the event
+# Cells are not used if their polynomial misses the hazard by more than this share of its increase.
+# That excludes atoms and kinks, and keeps the mean of a control far below any sampling error.
+CELL_TOLERANCE = 3e-5
+
+type Changes = Mapping[str, int]
+
+
+def describe_turn(net: Net, t: Immediate) -> Node:
+    """Return the condition that an immediate transition is enabled, and no stronger rival is."""
+    inputs = find_arc_places(t, INPUT)
+    rivals = (
+        Unary(UnaryOp.NOT, enabling_condition(other, net))
+        for other in net.transitions
+        if isinstance(other, Immediate)
+        and other.priority > t.priority
+        and not set(inputs).isdisjoint(find_arc_places(other, INPUT))
+    )
+    return balanced_tree(BinaryOp.AND, [enabling_condition(t, net), *rivals])
+
+
+def find_triggers(net: Net, events: Iterable[Node]) -> dict[int, Node]:
+    """Return for timed transitions the condition under which their firing causes any of the events."""
+    pairs = (pair for event in events for pair in _list_triggers(net, event, MAX_IMMEDIATES))
+    found = list(islice(pairs, MAX_TRIGGERS + 1))
+    triggers = {
+        t: balanced_tree(BinaryOp.OR, list(dict.fromkeys(conditions)))
+        for t, conditions in group_pairs(found).items()
+    }
+    size = sum(1 for condition in set(triggers.values()) for _ in walk(condition))
+    if len(found) > MAX_TRIGGERS or size > MAX_NODES:
+        return {}
+    # A condition looks one firing ahead, perhaps to a marking that cannot occur.
+    programs = Programs(index_items(p.name for p in net.places))
+    return {t: x for t, x in triggers.items() if programs.is_defined(programs.add(x))}
+
+
+def _list_triggers(net: Net, event: Node, depth: int) -> Iterator[tuple[int, Node]]:
+    places = places_of(event)
+    if next(islice(walk(event), MAX_NODES, None), None) is not None:
+        return
+    for i, (t, changes) in enumerate(zip(net.transitions, all_token_changes(net), strict=True)):
+        own = {place: k for place, k in changes.items() if k is not None and place in places}
+        if not (own and _can_become(event, own, truth=True)):
+            continue
+        if isinstance(t, Timed):
+            yield i, _look_ahead(event, own)
+        elif depth:
+            earlier = Binary(BinaryOp.AND, describe_turn(net, t), _look_ahead(event, own))
+            yield from _list_triggers(net, earlier, depth - 1)
+
+
+def _find_change(comparison: Node, changes: Changes) -> float | None:
+    """Return the change of the left side minus the right side of a linear comparison, or None."""
+    if not (isinstance(comparison, Binary) and comparison.op in COMPARISONS):
+        return None
+    form = linear_form(Binary(BinaryOp.SUB, comparison.left, comparison.right))
+    return float(sum(form[0].get(place, 0) * k for place, k in changes.items())) if form else None
+
+
+def _can_become(condition: Node, changes: Changes, *, truth: bool) -> bool:
+    """Return False if a firing evidently cannot give a condition this truth value."""
+    if isinstance(condition, Unary) and condition.op is UnaryOp.NOT:
+        return _can_become(condition.operand, changes, truth=not truth)
+    if isinstance(condition, Binary) and condition.op in LOGICAL:
+        return any(_can_become(part, changes, truth=truth) for part in children(condition))
+    if isinstance(condition, Binary) and (change := _find_change(condition, changes)) is not None:
+        if change == 0 or condition.op in (BinaryOp.EQ, BinaryOp.NE):
+            return change != 0
+        return ((change > 0) == (condition.op in (BinaryOp.GT, BinaryOp.GE))) == truth
+    return not places_of(condition).isdisjoint(changes)
+
+
+def _look_ahead(node: Node, changes: Changes) -> Node:
+    """Return the value of an expression after a firing, in terms of the marking before it."""
+    if isinstance(node, Tokens):
+        return node + changes[node.place] if node.place in changes else node
+    if isinstance(node, Binary) and (change := _find_change(node, changes)) is not None:
+        # In this form, the failures of all the disks in a sum share one condition.
+        return Binary(node.op, node.left, node.right - Number(change)) if change else node
+    return rebuild_expression(node, lambda child: _look_ahead(child, changes))
+
+
+@lru_cache(maxsize=64)
+def tabulate_hazard(distribution: Distribution) -> Floats:
+    """Return the cells of the cumulative hazard of a delay, as ``Source.cells``."""
+    per_octave = 1 << HazardGrid.CELL_BITS
+    octaves = 2.0 ** (HazardGrid.FIRST_OCTAVE + np.arange(HazardGrid.OCTAVES))
+    starts = np.outer(octaves, 1 + np.arange(per_octave) / per_octave).ravel()
+    widths = np.repeat(octaves / per_octave, per_octave)
+    ages = distribution.mean() * (starts + np.outer(np.linspace(0, 1, 5), widths)).ravel()
+    with np.errstate(all="ignore"):  # The hazard is infinite beyond the longest delay.
+        ended = distribution.cdf(ages)
+        hazard = np.where(ended < 0.5, -np.log1p(-ended), -np.log(distribution.survival(ages)))
+        points = hazard.reshape(5, -1)
+        _, quarter, half, three_quarters, whole = points - points[0]
+        linear = 4 * half - whole
+        quadratic = whole - linear
+        error = np.maximum(
+            np.abs(linear / 4 + quadratic / 16 - quarter),
+            np.abs(linear * 3 / 4 + quadratic * 9 / 16 - three_quarters),
+        )
+        is_used = np.isfinite(whole) & (error <= CELL_TOLERANCE * whole)
+    is_used[[0, -1]] = False  # They also stand for all ages outside the table.
+    linear, quadratic, whole = np.where(is_used, [linear, quadratic, whole], 0.0)
+    return np.column_stack([np.cumsum(whole) - whole, linear, quadratic, is_used])

@@ -1,0 +1,159 @@
+"""The bias of estimates that lack the effect of delays too long to have been drawn.
+
+There are two estimates of it, of which the larger counts. For an open queue, it follows from the
+Pollaczek-Khinchine formula; see :mod:`spn.simulation.estimators.convergence.tails`. For any measure,
+the control variates show how it depends on the sum of a transition's draws and of their squares.
+The known moments of the unseen draws then give their effect, whatever the structure of the net.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+
+import numpy as np
+
+from spn.core.arrays import Floats
+from spn.core.compiled.controls import Controls
+from spn.core.expr.nodes import places_of
+from spn.core.measure import FiringRate, Horizon, Passage, Reward, Throughput
+from spn.simulation.estimators import diagnosis
+from spn.simulation.estimators.assessment import Assessment
+from spn.simulation.estimators.batch_means import group_replications
+from spn.simulation.estimators.convergence.facts import Problem
+from spn.simulation.estimators.convergence.tails import UnseenWaiting, find_unseen_share
+from spn.simulation.estimators.estimands import Estimands
+from spn.simulation.estimators.intervals import compute_pseudo_values
+from spn.simulation.estimators.quantiles import QuantileInterval
+from spn.simulation.estimators.samples import Outcome, Sample, sum_activity
+
+# A coefficient is reduced by this many standard errors, by judgement. Mere noise, multiplied by a
+# large unseen moment, would otherwise hold up measures that do not depend on the delay.
+STANDARD_ERRORS = 1.5
+MIN_ROWS = 16  # for a fit of two coefficients
+
+type Bias = tuple[str, float, str]  # a measure, its bias in base units, and the cause
+
+
+def has_heavy_tail(estimands: Estimands, assessment: Assessment, sample: Outcome) -> bool:
+    """Return whether a delay has a tail that more draws reveal only slowly."""
+    return _find_unseen(estimands, assessment, sample) is not None
+
+
+def check_heavy_tails(
+    estimands: Estimands, assessment: Assessment, sample: Outcome, controls: Controls | None
+) -> Iterator[Problem]:
+    """Report measures that lack the effect of delays that no run has drawn."""
+    is_fitted = controls is not None and isinstance(sample, Sample) and sample.noise is not None
+    if not (estimands.facts.queue_rewards or is_fitted):
+        return
+    if (unseen := _find_unseen(estimands, assessment, sample)) is None:
+        return
+    biases = list(_apply_formula(estimands, sample, unseen))
+    if controls is not None and isinstance(sample, Sample):
+        biases += _extrapolate(estimands, assessment, sample, unseen, controls)
+    largest = {name: (bias, cause) for name, bias, cause in sorted(biases)}
+    for name, (bias, cause) in largest.items():
+        interval = assessment.intervals[name]
+        yield from diagnosis.check_heavy_tail(name, interval, bias, cause, estimands.precision)
+
+
+def _find_unseen(
+    estimands: Estimands, assessment: Assessment, sample: Outcome
+) -> UnseenWaiting | None:
+    counters, duration = sum_activity(sample)
+    if not duration:
+        return None
+    horizon = assessment.options.horizon or math.inf
+    unseen = UnseenWaiting(estimands.facts, counters, duration, sample.replications, horizon)
+    return unseen if unseen.heavy else None
+
+
+def _apply_formula(estimands: Estimands, sample: Outcome, unseen: UnseenWaiting) -> Iterator[Bias]:
+    """Yield the bias of each measure of an open queue."""
+    facts = estimands.facts
+    means = sample.averages()
+    weights = {reward: estimands.count_jobs(reward, means) or 1.0 for reward in estimands.rewards}
+    missing = {
+        reward: unseen.estimate_missing(reward, mean / weights[reward])
+        for reward, mean in zip(estimands.rewards, means, strict=True)
+        if reward in facts.queue_rewards
+    }
+    shift = [missing[r][0] * weights[r] if r in missing else 0.0 for r in estimands.rewards]
+    for name in facts.queue_lengths:
+        function = estimands.functions[name]
+        _, cause = max(missing[r] for r in facts.terms[name] if r in missing)
+        yield name, abs(function(means + shift) - function(means)), cause
+
+
+def _extrapolate(
+    estimands: Estimands,
+    assessment: Assessment,
+    sample: Sample,
+    unseen: UnseenWaiting,
+    controls: Controls,
+) -> Iterator[Bias]:
+    """Yield the bias of each measure from its regression on the draws of each heavy tail."""
+    if sample.noise is None or len(sample.rows) < MIN_ROWS:
+        return
+    facts = estimands.facts
+    noise = sample.noise if sample.batches else group_replications(sample.noise)
+    tails = list(_list_tails(noise, unseen, controls))
+    for name, function in estimands.functions.items():
+        interval = assessment.intervals[name]
+        if isinstance(interval, QuantileInterval) or not 0 < interval.half_width < math.inf:
+            continue
+        with np.errstate(invalid="ignore"):  # Passage times can be infinite.
+            pseudo = compute_pseudo_values(sample.rows, function, function(sample.averages()))
+        if pseudo is None:
+            continue
+        # A long delay changes a share of the time, or a count, at most in proportion to its length.
+        is_linear = name in assessment.probabilities or all(map(_is_linear, facts.terms[name]))
+        order = 1 if is_linear else 2
+        effects = [
+            (_estimate_effect(pseudo, sums[:, :order], missing[:order]), facts.family_name(i))
+            for i, sums, missing in tails
+        ]
+        if effects:
+            yield name, math.fsum(effect for effect, _ in effects), max(effects)[1]
+
+
+def _list_tails(
+    noise: Floats, unseen: UnseenWaiting, controls: Controls
+) -> Iterator[tuple[int, Floats, Floats]]:
+    """Yield heavy-tailed transitions, with their draws and squares by row, and what these lack."""
+    facts = unseen.facts
+    groups = set(facts.groups[unseen.heavy].tolist())
+    by_total = {s.square: i for i, s in controls.sources.items() if facts.groups[i] in groups}
+    for square, i in by_total.items():
+        if square < 0 or not (draws := noise[:, square + 1].sum()):
+            continue
+        source = controls.sources[i]
+        longest = unseen.horizon / facts.mean_delays[i]
+        shares = [find_unseen_share(facts.distribution(i), draws, k, longest) for k in (1, 2)]
+        missing = draws / len(noise) * np.multiply(shares, [1, 1 + source.variance])
+        yield i, noise[:, [source.total, square]], missing
+
+
+def _is_linear(reward: Reward) -> bool:
+    match reward:
+        case FiringRate(value=value):
+            return not places_of(value)
+        case Horizon(measure=measure):
+            return isinstance(measure, Throughput)
+    return isinstance(reward, Passage) and reward.reward is None
+
+
+def _estimate_effect(pseudo: Floats, sums: Floats, missing: Floats) -> float:
+    """Return the change of a measure if each row had the `missing` amounts more of the `sums`."""
+    x = sums - sums.mean(axis=0)
+    y = pseudo - pseudo.mean()
+    scale = np.sqrt((x**2).sum(axis=0))
+    if not scale.all():
+        return 0.0
+    inverse = np.linalg.pinv((x / scale).T @ (x / scale))
+    coefficients = inverse @ (x / scale).T @ y
+    residual_variance = ((y - x / scale @ coefficients) ** 2).mean()
+    change = missing / scale
+    error = math.sqrt(max(0.0, residual_variance * (change @ inverse @ change)))
+    return max(0.0, abs(float(coefficients @ change)) - STANDARD_ERRORS * error)
