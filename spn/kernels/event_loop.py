@@ -152,6 +152,7 @@ def advance_time(sim: pointer[Simulation], horizon: double) -> bint:
         absorbed = True
     if absorbed or time > horizon:
         sim.status = Status.ABSORBED if absorbed else Status.HORIZON
+        sim.idle_since = sim.state.time
         if sim.state.time < horizon < INFINITY:
             sim.state.time = horizon
     elif not time < INFINITY:

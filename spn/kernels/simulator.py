@@ -20,6 +20,7 @@ from cython import (
     sizeof,
     void,
 )
+from cython.cimports.libc.math import INFINITY
 from cython.cimports.libc.stdint import int64_t
 from cython.cimports.libc.stdlib import free
 from cython.cimports.libc.string import memcpy
@@ -62,6 +63,22 @@ def add_counters(sim: pointer[Simulation], out: Matrix, sign: double) -> void:
         out[3, t] += sign * state.draws
         out[4, t] += sign * state.offers
         out[5, t] += sign * state.expected
+
+
+@cfunc
+@nogil
+@exceptval(-1)
+def simulate_checking(
+    sim: pointer[Simulation], max_firings: int64_t, horizon: double, check: Any
+) -> Index:
+    """Simulate, and call ``check`` after each time slice. Return the status."""
+    status: Index = simulate(sim, max_firings, horizon)
+    while status == Status.PAUSED:
+        with gil:
+            check()
+        sim.slice_start = wall_time()
+        status = simulate(sim, max_firings, horizon)
+    return status
 
 
 @final
@@ -127,12 +144,7 @@ class Trajectory:
                 if k == 0 and not load_state(sim, data, size):
                     status = Status.OUT_OF_MEMORY
                     break
-                status = simulate(sim, UNLIMITED, times[k])
-                while status == Status.PAUSED:
-                    with gil:
-                        check()
-                    sim.slice_start = wall_time()
-                    status = simulate(sim, UNLIMITED, times[k])
+                status = simulate_checking(sim, UNLIMITED, times[k], check)
                 if status not in (Status.HORIZON, Status.ABSORBED):
                     break
                 for i in range(sim.net.n_measured):
@@ -144,6 +156,44 @@ class Trajectory:
                     if len(controls):
                         add_controls(sim, address(controls[0]))
         return status, firings
+
+    def absorb(
+        self, start: bytes, horizon: double, max_firings: int64_t, ends: Matrix, check: Any
+    ) -> tuple[int, int, int]:
+        """Run from a saved state until absorption or the horizon, once for each row of ``ends``.
+
+        A row gets the time of the absorption or infinity, the marking, the reward totals, and any
+        totals of control variates. Returns the number of complete runs, their firings, and the last
+        status. The next run, if any, is left where it reached ``max_firings`` or failed. Calls
+        ``check`` after each time slice.
+        """
+        sim = address(self.sim)
+        data: p_char = start
+        size = len(start)
+        first_reward: Index = 1 + sim.net.size.places
+        first_control: Index = first_reward + sim.net.n_measured
+        firings: int64_t = 0
+        done: Index = 0
+        status: Index = Status.HORIZON
+        sim.slice_start = wall_time()
+        with nogil:
+            while done < ends.shape[0]:
+                if not load_state(sim, data, size):
+                    status = Status.OUT_OF_MEMORY
+                    break
+                status = simulate_checking(sim, max_firings, horizon, check)
+                if status not in (Status.HORIZON, Status.ABSORBED):
+                    break
+                ends[done, 0] = sim.idle_since if status == Status.ABSORBED else INFINITY
+                for p in range(sim.net.size.places):
+                    ends[done, 1 + p] = sim.context.marking[p]
+                for i in range(sim.net.n_measured):
+                    ends[done, first_reward + i] = read_reward(sim, i).total
+                if ends.shape[1] > first_control:
+                    add_controls(sim, address(ends[done, first_control]))
+                firings += sim.state.firings
+                done += 1
+        return done, firings, status
 
     def limit_firings_at_instant(self, count: int64_t) -> None:
         """Set how many firings at one instant count as a zero-time loop."""

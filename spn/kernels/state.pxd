@@ -263,6 +263,7 @@ cdef struct Simulation:
     Stream* streams  # NULL, or one per transition for delays, the same for choices, one per joint
     Tape* tapes  # NULL, or one per leaf
     void* owner  # the Trajectory, which refills the tapes
+    double idle_since  # the time of the last firing, if the run has ended at a later horizon
     bint logging
     Buffer log
     bint logs_start

@@ -38,6 +38,7 @@ from spn.simulation.estimators.base import Estimation, StoppingRule, no_estimate
 from spn.simulation.estimators.estimands import PRECISION
 from spn.simulation.estimators.intervals import measure_function
 from spn.simulation.estimators.notes import drop_repetitions
+from spn.simulation.estimators.report import GAINS
 from spn.simulation.estimators.short_runs import ShortRunEstimation, ShortRuns
 from spn.simulation.estimators.staleness import StalenessEstimation, find_quantile_levels
 from spn.simulation.estimators.transient import (
@@ -46,6 +47,7 @@ from spn.simulation.estimators.transient import (
     TIMES,
     MeasureKind,
     check_measures_supported,
+    separate_deadlines,
     split_by_kind,
 )
 from spn.simulation.executors import make_backend
@@ -386,6 +388,8 @@ def _estimate(
             return _run_recursion(model, options, control, until, engine)
         except NoRecursionError:
             control.firings = 0
+    if until is None and (groups := separate_deadlines(model.measures, options)):
+        return _estimate_deadlines_apart(kind, model, groups, control, options, engine)
     estimation = _estimation_class(kind, model, until)(model, options, control, until, engine)
     result = estimation.result()
     if not (estimation.terminating and result.converged):
@@ -408,6 +412,39 @@ def _estimate(
     result = add_rounding_error(result, model, repeat, options.precision or PRECISION)
     totals = {"firings": control.firings, "interrupted": control.interrupted}
     return replace(result, details={**result.details, **totals}, seconds=control.seconds())
+
+
+def _estimate_deadlines_apart(
+    kind: MeasureKind,
+    model: Model,
+    groups: tuple[tuple[str, ...], tuple[str, ...]],
+    control: Control,
+    options: SimulationOptions,
+    engine: EngineChoice,
+) -> Result:
+    """Estimate a mean passage time from whole passages, and probabilities from runs to their deadline.
+
+    A loss within 10 years needs thousands of replications, each of which would otherwise go on
+    for the 24,000 years that a loss takes on average.
+    """
+    whole, bounded = groups
+    first = _estimate(kind, model, control, replace(options, precise_for=whole), None, engine)
+    if control.interrupted or control.exhausted():
+        return replace(first, converged=False)
+    firings = control.firings
+    # The effort of the first runs must not count for the convergence rules of the second.
+    rest = replace(control, firings=0, max_firings=control.max_firings - firings)
+    part = drop_measures(model, set(model.measure_names).difference(bounded))
+    try:
+        second = _estimate(kind, part, rest, options, None, engine)
+    except SimulationStoppedError:
+        return replace(first, converged=False)
+    finally:
+        control.firings += rest.firings
+        control.interrupted = rest.interrupted
+    notes = tuple(n for n in first.notes if not (n.measures and set(n.measures) <= set(bounded)))
+    merged = merge_results(model, [replace(first, notes=notes), second])
+    return replace(merged, provenance=second.provenance, seconds=control.seconds())
 
 
 def _may_use_recursion(options: SimulationOptions, engine: EngineChoice) -> bool:
@@ -476,6 +513,7 @@ def merge_results(model: Model, results: Sequence[Result]) -> Result:
     values = {name: value for r in results for name, value in r.measures.items()}
     totals = ("simulated_time", "firings", "replications", "batches")
     counts = {name: sum(r.details[name] for r in results) for name in totals}
+    gains = {name: x for r in results for name, x in r.details.get(GAINS, {}).items()}
     first = results[0]
     notes = [n for r in results for n in r.notes]
     assert first.provenance is not None
@@ -489,6 +527,7 @@ def merge_results(model: Model, results: Sequence[Result]) -> Result:
             **first.details,
             **counts,
             "interrupted": any(r.details["interrupted"] for r in results),
+            **({GAINS: gains} if gains else {}),
         },
         notes=merge_notes(notes),
         seconds=sum(r.seconds for r in results),

@@ -128,6 +128,21 @@ class CompiledTrajectory:
             firings,
         )
 
+    def absorb(
+        self, start: Snapshot, count: int, horizon: float, max_firings: int
+    ) -> tuple[Floats, int]:
+        """Run up to ``count`` times from a snapshot, each time until absorption or the horizon.
+
+        Returns the time of the absorption, the marking, the totals and the controls of each complete
+        run in one row, and their firings. A run that reaches ``max_firings`` is left for the caller to continue.
+        """
+        sizes = len(self.compiled.net.places), len(self.compiled.rewards)
+        ends = np.zeros((count, 1 + sum(sizes) + self.kernel.count_controls()))
+        state = start.of(self).arrays["state"].tobytes()
+        done, firings, status = self.kernel.absorb(state, horizon, max_firings, ends, self.check)
+        self.stop_reason(status)
+        return ends[:done], firings
+
     def stop_reason(self, status: int) -> StopReason:
         """Translate a kernel status, or raise the error that it stands for."""
         if status in STOP_REASONS:

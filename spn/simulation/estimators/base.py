@@ -383,7 +383,7 @@ class Estimation:
     def _details(self, sample: Outcome) -> dict[str, Any]:
         gains = {name: i.gain for name, i in self.assessment.intervals.items() if i.gain > 1}
         details = report.describe_sample(sample, self.control, self._describe_method())
-        return details | {"variance_reduction": gains} if gains else details
+        return details | {report.GAINS: gains} if gains else details
 
     def _recorded_options(self) -> dict[str, Any]:
         return report.record_options(self.options)

@@ -17,6 +17,7 @@ from spn.simulation.estimators.samples import Outcome, get_mean_activity
 from spn.simulation.options import SimulationOptions
 from spn.statespace.growth import find_limit, set_limit
 
+GAINS = "variance_reduction"  # the key of the details that control variates add
 MAX_REPORTED = 2  # convergence problems listed in a result; more would bury the main cause
 
 

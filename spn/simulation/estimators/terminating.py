@@ -45,16 +45,11 @@ from spn.simulation.estimators.intervals import (
     unobserved_probability_bound,
     unobserved_rate_bound,
 )
+from spn.simulation.estimators.passages import PassageReplicator, passage_horizon
 from spn.simulation.estimators.quantiles import evaluate_at_quantile, order_statistic_interval
 from spn.simulation.estimators.recurrent_classes import closed_classes, marking_graph
 from spn.simulation.estimators.samples import Outcome, Sample
-from spn.simulation.estimators.transient import (
-    at_times,
-    length,
-    passage_horizon,
-    run_until,
-    transient_rewards,
-)
+from spn.simulation.estimators.transient import at_times, length, transient_rewards
 from spn.simulation.estimators.value_ranges import ValueRanges
 from spn.simulation.streams import EngineChoice, Simulator
 from spn.statespace.properties import Exploration, check_graph, search_feasible
@@ -62,7 +57,7 @@ from spn.statespace.space import Limits
 
 # Short trajectories run in groups that share one set-up. These values are judgements of cost.
 TIMES_PER_SET_UP = 4  # Stopping this often counts like setting up one trajectory.
-PASSAGE_REPEATS = 32  # Passages are repeated in Python, so larger groups would gain little.
+PASSAGE_REPEATS = 256  # Each passage has a row of its own, so larger groups would gain little.
 
 
 class TransientConstants(ConstantRewards):
@@ -210,12 +205,7 @@ class PassageEstimation(TransientEstimation):
         self._use_controls()
         # A run that misses the target may never end.
         horizon = 0.0 if self._are_all_infinite else passage_horizon(self.rewards)
-        task = partial(
-            run_until,
-            queries=self.rewards,
-            condition=self.condition,
-            horizon=horizon,
-        )
+        task = partial(PassageReplicator, passages=self.passages, horizon=horizon)
         return self._replicate(task, min(fill_group(self.simulator, horizon), PASSAGE_REPEATS))
 
     @property

@@ -1,4 +1,4 @@
-"""Classification of measures, and replications for transient and first-passage measures.
+"""Classification of measures, and replications for transient measures and horizons.
 
 Each kind of measure needs its own runs: long-run averages, the quantiles of one expression,
 transient values, the first passage to one condition, and the token delay between two transitions.
@@ -11,10 +11,8 @@ final state, and a row of the sample: the weight 1, followed by the value of eac
 
 from __future__ import annotations
 
-import math
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from functools import lru_cache
 
 import numpy as np
 
@@ -32,21 +30,19 @@ from spn.core.measure import (
     Reward,
     Staleness,
     Throughput,
-    accumulated_reward,
     atoms,
     follows_gradients,
     list_atoms,
     ratio,
 )
 from spn.core.model import Model
-from spn.core.net import semantics
 from spn.core.net.model import Net
 from spn.routes.gradients.flow import check_gradient_measures
 from spn.routes.jobs.delays import check_token_delays
 from spn.simulation.engines.compiled import CompiledTrajectory
-from spn.simulation.engines.protocol import Engine, StopReason
-from spn.simulation.estimators.recurrent_classes import closed_classes
-from spn.simulation.record import FinalState, read_controls, stack_controls, sum_controls
+from spn.simulation.engines.protocol import Engine
+from spn.simulation.options import SimulationOptions
+from spn.simulation.record import FinalState, read_controls, sum_controls
 from spn.simulation.remote import Replicator
 from spn.simulation.streams import Simulator
 
@@ -55,9 +51,6 @@ TIMES = "times"
 JOBS = "jobs"  # that start within a horizon
 # LONG_RUN, TIMES, JOBS, a first-passage condition, a quantile without its level, or a token delay.
 MeasureKind = str | Node
-# Firings before a passage is first checked for having passed its deadline, or being trapped in a
-# closed class without the target. The number doubles after each check, so its value matters little.
-FIRST_CHECK = 100
 
 
 def measure_kinds(body: Node) -> tuple[MeasureKind, ...]:
@@ -95,6 +88,23 @@ def split_by_kind(model: Model) -> dict[MeasureKind, Model]:
             first = JOBS
         groups.setdefault(first, []).append(m)
     return {kind: replace(model, measures=tuple(measures)) for kind, measures in groups.items()}
+
+
+def separate_deadlines(
+    measures: Sequence[Measure], options: SimulationOptions
+) -> tuple[tuple[str, ...], tuple[str, ...]] | None:
+    """Return the measures with a target that need whole passages, and those that end at a deadline.
+
+    Returns None unless there are both, and the number of replications is free.
+    """
+    chosen = [m for m in measures if m.name in (options.precise_for or (m.name,)) and atoms(m.body)]
+    bounded = tuple(
+        m.name
+        for m in chosen
+        if all(isinstance(atom, Passage) and atom.within is not None for atom in atoms(m.body))
+    )
+    whole = tuple(m.name for m in chosen if m.name not in bounded)
+    return (whole, bounded) if whole and bounded and options.replications is None else None
 
 
 def mean_of(model: Model, of: str | Operators) -> Operators:
@@ -263,82 +273,3 @@ def _read_transient(
         totals[end][column] - (totals[float(query.start)][column] if query.start else 0.0)
     )
     return increment if query.total else increment / length(query)
-
-
-def passage_horizon(queries: tuple[Reward, ...]) -> float:
-    """Return the seconds after which a passage can no longer change any of the measures."""
-    return max(
-        math.inf if q.within is None else float(q.within) for q in queries if isinstance(q, Passage)
-    )
-
-
-def run_until(
-    simulator: Simulator,
-    queries: tuple[Reward, ...],
-    condition: Node,
-    horizon: float,
-    repeats: int = 1,
-) -> Replicator:
-    """Return a task that runs ``repeats`` trajectories until ``condition`` holds, with one row each.
-
-    The net of the simulator must stop when the condition holds.
-
-    The time is infinite if the condition can no longer hold, or not within ``horizon`` seconds.
-    So are the accumulated rewards, and such a trajectory has no outcome.
-    """
-    rules = semantics.rules(simulator.net)
-    traps = [c for c in closed_classes(simulator.net) or () if not c.absorbing]
-    passages = [query for query in queries if isinstance(query, Passage)]
-    is_target = lru_cache(lambda marking: semantics.value(rules, condition, marking) != 0)
-    outcomes = [query.outcome for query in passages if query.outcome is not None]
-    read_outcomes = lru_cache(
-        lambda marking: [semantics.value(rules, x, marking) != 0 for x in outcomes]
-    )
-
-    def read_column(query: Passage, times: Floats, totals: Floats, endings: Floats) -> Floats:
-        if query.outcome is not None:
-            return endings[:, outcomes.index(query.outcome)]
-        if query.reward is not None:
-            return totals[:, simulator.rewards.index(accumulated_reward(query))]
-        return times if query.within is None else (times <= float(query.within)).astype(float)
-
-    # With a single deadline, the time itself is not needed, and the controls should end there too.
-    deadlines = {query.within for query in passages}
-    end = horizon if len(deadlines) == 1 and None not in deadlines else math.inf
-
-    def passage_time(engine: Engine) -> float:
-        firings = FIRST_CHECK
-        while simulator.run(engine, firings, end) is StopReason.FIRINGS:
-            if engine.time > horizon or any(engine.marking in c.markings for c in traps):
-                return math.inf
-            firings *= 2
-        return engine.time if is_target(engine.marking) else math.inf
-
-    def replicate(engine: Engine) -> tuple[Floats, FinalState]:
-        start = engine.snapshot() if repeats > 1 else None
-        times = np.empty(repeats)
-        totals = np.full((repeats, len(simulator.rewards)), math.inf)
-        endings = np.zeros((repeats, len(outcomes)))
-        controls = []
-        firings = 0
-        for k in range(repeats):
-            if start is not None:
-                firings += engine.firings
-                engine.restore(start, draws=False)
-            times[k] = passage_time(engine)
-            controls.append(read_controls(engine))
-            if simulator.rewards and times[k] < math.inf:
-                totals[k] = engine.totals()
-            if outcomes and times[k] < math.inf:
-                endings[k] = read_outcomes(engine.marking)
-        columns = [read_column(query, times, totals, endings) for query in passages]
-        return np.column_stack([np.ones(repeats), *columns]), FinalState(
-            key=None,
-            marking=engine.marking,
-            absorbed=False,
-            size=0,
-            earlier_firings=firings,
-            controls=stack_controls(controls),
-        )
-
-    return replicate
