@@ -7,8 +7,10 @@ test may err on the side of caution. Never remove or reorder an entry.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 
+from spn.core.distributions.base import Distribution
 from spn.core.errors import DataError, SpnError, make_error
 from spn.core.files import StrPath
 from spn.core.immutable import immutable
@@ -24,13 +26,14 @@ from spn.core.measure import (
 )
 from spn.core.model import Model
 from spn.core.net.interruptions import find_interruptible
-from spn.core.net.model import INPUT, find_arc_places
+from spn.core.net.model import INPUT, find_arc_places, timed_transitions
 from spn.core.result import Result
 from spn.core.version import __version__
 from spn.routes.jobs.delays import find_quorum_measures
 from spn.simulation.estimators.convergence.facts import NetFacts
 from spn.simulation.estimators.convergence.one_way import has_one_way_change
 from spn.simulation.estimators.convergence.storms import find_feedback_queues
+from spn.simulation.estimators.convergence.tails import has_light_square
 from spn.structural.token_identity import list_essential_timers
 
 
@@ -82,6 +85,15 @@ def _may_precede_storm(model: Model, result: Result) -> bool:
     )
 
 
+def _may_miss_tail(model: Model, result: Result) -> bool:
+    delays = (t.distribution for t in timed_transitions(model.net.compact))
+    return result.seed is not None and not all(map(has_light_square, filter(_is_random, delays)))
+
+
+def _is_random(distribution: Distribution) -> bool:
+    return 0 < distribution.variance() < math.inf
+
+
 CORRECTIONS: tuple[NewMeaning | NewCheck, ...] = (
     # 0.7.0
     NewMeaning(
@@ -118,6 +130,7 @@ CORRECTIONS: tuple[NewMeaning | NewCheck, ...] = (
         "the route of gradients could be misread",
         lambda model, _: any(map(follows_gradients, model.measures)),
     ),
+    NewCheck("an interval could be too narrow for a heavy tail", _may_miss_tail),
 )
 # From this revision on, a journal tells apart models that differ only in the roles of gradients.
 ROLES_REVISION = 10

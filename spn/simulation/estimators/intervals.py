@@ -381,11 +381,14 @@ def warm_up(rates: Floats) -> int:
     groups = len(rates) // MSER
     if groups < MIN_MSER_MEANS or rates.shape[1] == 0:
         return 0
-    return MSER * _mser_truncation(rates[: groups * MSER].reshape(groups, MSER, -1).mean(axis=1))
+    rows = rates[: groups * MSER]
+    cuts = _list_truncations(rows.reshape(groups, MSER, -1).mean(axis=1))
+    pairs = zip(cuts, rows.T, strict=True)
+    return MSER * max((cut for cut, series in pairs if cut and _differs(series, cut)), default=0)
 
 
-def _mser_truncation(rates: Floats) -> int:
-    """Apply the marginal standard error rule to each column, and return the latest truncation."""
+def _list_truncations(rates: Floats) -> list[int]:
+    """Apply the marginal standard error rule to each column."""
     n = len(rates)
     # Row d of these arrays describes what remains without the first d rows of `rates`.
     remaining = (n - np.arange(n // 2 + 1))[:, None]
@@ -395,10 +398,7 @@ def _mser_truncation(rates: Floats) -> int:
     squared_rounding = 1e-24 * (rates**2).mean(axis=0) / n  # the square of ROUNDING
     is_near_minimum = squared_error <= MSER_TOLERANCE * squared_error.min(axis=0) + squared_rounding
     cuts: list[int] = is_near_minimum.argmax(axis=0).tolist()
-    return max(
-        (cut for cut, series in zip(cuts, rates.T, strict=True) if cut and _differs(series, cut)),
-        default=0,
-    )
+    return cuts
 
 
 def halves(runs: Sequence[Floats]) -> float:
@@ -418,10 +418,11 @@ def halves(runs: Sequence[Floats]) -> float:
 
 
 def _differs(series: Floats, cut: int) -> bool:
-    """Return whether the first ``cut`` values have a significantly different mean from the rest."""
-    early = series[:cut]
-    rest = series[cut:]
-    error = float(rest.std(ddof=1)) * math.sqrt(1 / len(early) + 1 / len(rest))
+    """Return whether the first ``cut`` means of ``MSER`` rows differ significantly from the rest."""
+    early, rest = np.split(series.reshape(-1, MSER).mean(axis=1), [cut])
+    # The rule has chosen the rest for its small spread, which a few means can have by chance.
+    spread = max(rest.std(ddof=1), series[MSER * cut :].std(ddof=1) / math.sqrt(MSER))
+    error = float(spread) * math.sqrt(1 / len(early) + 1 / len(rest))
     return abs(float(early.mean() - rest.mean())) > SIGNIFICANT_ERRORS * error
 
 

@@ -13,16 +13,28 @@ import numpy as np
 from spn.core.compiled import CompiledNet
 from spn.core.compiled.clocks import is_positive_constant
 from spn.core.compiled.controls import Controls, Source
-from spn.core.expr.nodes import COMPARISONS, LOGICAL, Node, Tokens, constant
+from spn.core.expr.nodes import COMPARISONS, LOGICAL, ONE, BinaryOp, Node, Tokens, call, constant
 from spn.core.grouping import group_pairs, index_items
-from spn.core.measure import Average, Horizon, Measure, Passage, Throughput, list_atoms
+from spn.core.measure import (
+    Average,
+    Delay,
+    Horizon,
+    Measure,
+    Passage,
+    Quantile,
+    Throughput,
+    list_atoms,
+)
 from spn.core.net.joint import column_uses
 from spn.core.net.model import (
+    INPUT,
     OUTPUT,
+    Arc,
     Immediate,
     Memory,
     Net,
     Timed,
+    Transition,
     find_capacities,
     index_timed_transitions,
     transition_index,
@@ -44,6 +56,7 @@ MAX_VISITS = 40  # places that the search for the queues near a transition visit
 
 # Controls are sorted by these ranks, since a small sample uses only the first.
 HAZARD, PLAIN, SQUARE, WEIGHTED = range(4)
+INEQUALITIES = COMPARISONS - {BinaryOp.EQ, BinaryOp.NE}
 type Slot = tuple[int, Hashable]  # a rank, and the transitions that share the total
 
 
@@ -65,7 +78,14 @@ def plan_controls(compiled: CompiledNet, measures: Sequence[Measure]) -> Control
     queues: Mapping[int, Sequence[Node]] = {}
     triggers: Mapping[int, Node] = {}
     if len(net.transitions) <= MAX_SEARCHED:
-        queues = _find_queues(net, sources, min(MAX_WEIGHTS, MAX_CONTROLS // n_keys - 1))
+        count = min(MAX_WEIGHTS, MAX_CONTROLS // n_keys - 1)
+        queues = _find_queues(net, sources, count)
+        if any(map(_is_tail, list_atoms(measures))):
+            # A draw matters most for a tail while the queue is near its threshold, which a
+            # straight line cannot express. This doubles the gain for a 99th percentile.
+            queues = {
+                i: [*x[:1], *map(_take_root, x[:1]), *x[1:]][:count] for i, x in queues.items()
+            }
         triggers = _find_triggers(net, measures, sources, choices)
     slots: dict[Slot, int] = {}
 
@@ -98,6 +118,18 @@ def plan_controls(compiled: CompiledNet, measures: Sequence[Measure]) -> Control
     for total, baseline in baselines.items():
         matrix[baseline, total] = -1.0
     return Controls(sources, matrix[:, columns]) if columns else None
+
+
+def _is_tail(atom: Node) -> bool:
+    """Return whether an atom is a quantile, or the probability of passing a threshold."""
+    if isinstance(atom, Delay):
+        return atom.within is not None or atom.quantile is not None
+    is_comparison = isinstance(atom, Average) and getattr(atom.value, "op", None) in INEQUALITIES
+    return is_comparison or isinstance(atom, Quantile)
+
+
+def _take_root(tokens: Node) -> Node:
+    return call("sqrt", tokens)
 
 
 def _select_distinct(sources: Mapping[int, Source]) -> dict[int, Source]:
@@ -165,8 +197,10 @@ def _find_queues(net: Net, sources: Mapping[int, Source], count: int) -> dict[in
     users = group_pairs((arc.place, t) for t in net.transitions for arc in t.arcs)
     most = bounds(net).most
     served = {arc.place for t in net.transitions for arc in t.arcs if arc.kind is not OUTPUT}
+    # A place that only feeds a choice is empty whenever time passes.
+    served -= {arc.place for t in net.transitions if (arc := _find_only_condition(t))}
 
-    def search(start: Timed | Immediate) -> Iterator[str]:
+    def search(start: Transition) -> Iterator[str]:
         # The branches of a choice must get the same weights, so only their inputs count.
         own = [a.place for a in start.arcs if a.kind is not OUTPUT]
         own += [a.place for a in start.arcs if isinstance(start, Timed)]
@@ -185,6 +219,13 @@ def _find_queues(net: Net, sources: Mapping[int, Source], count: int) -> dict[in
         return [Tokens(p) for p in islice(queues, count)]
 
     return {i: select(i) for i in sources}
+
+
+def _find_only_condition(t: Transition) -> Arc | None:
+    """Return the arc of an immediate transition that needs only one token to be enabled."""
+    arcs = [arc for arc in t.arcs if arc.kind is not OUTPUT]
+    is_free = isinstance(t, Immediate) and t.guard is None and len(arcs) == 1
+    return arcs[0] if is_free and arcs[0].kind is INPUT and arcs[0].multiplicity == ONE else None
 
 
 def _find_triggers(
