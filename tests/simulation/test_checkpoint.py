@@ -168,7 +168,7 @@ def test_nothing_is_simulated_twice(tmp_path: Path) -> None:
 
 def test_interrupted_and_resumed_to_the_target_precision(tmp_path: Path) -> None:
     model, path = spn.load("basics/mm1k.spn"), tmp_path / "run.ckpt"
-    options: dict[str, Any] = {"precision": 0.05}
+    options: dict[str, Any] = {"precision": 0.005}
     seen: list[int] = []
 
     def interrupt(progress: Progress) -> None:
@@ -203,7 +203,7 @@ def test_limits_may_be_raised(tmp_path: Path) -> None:
     limit.
     """
     model, path = spn.load("basics/mm1k.spn"), tmp_path / "run.ckpt"
-    options: dict[str, Any] = {"precision": 0.05, "seed": 9}
+    options: dict[str, Any] = {"precision": 0.005, "seed": 9}
     assert not spn.simulate(model, checkpoint=path, max_firings=200_000, **options).converged
     assert comparable_fields(spn.simulate(model, checkpoint=path, **options)) == comparable_fields(
         spn.simulate(model, **options)

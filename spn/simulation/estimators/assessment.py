@@ -47,6 +47,9 @@ MARGIN = 1.1
 # The most that a sample grows in one step, by judgement. A plan rests on the variance of the
 # smaller sample, which can be far too large.
 MAX_GROWTH = 4.0
+# The convergence rules ignore events whose effect is below a tenth of the target. So control
+# variates do not narrow an interval below this share of it, where such an event would matter.
+MIN_CONTROLLED_EXCESS = 0.2
 
 
 def _is_fraction(atom: Node, *, means: bool = True) -> bool:
@@ -173,6 +176,16 @@ class Assessment:
         if math.isinf(relative):
             return math.inf
         return relative * abs(value) if math.isfinite(value) else 0.0
+
+    def limit_gain(self, name: str) -> None:
+        """Undo the part of the gain from control variates that goes far beyond the target."""
+        interval = self.intervals[name]
+        if interval.gain == 1 or self.has_own_rule:
+            return
+        if 0 < (excess := self.options.excess(interval)) < MIN_CONTROLLED_EXCESS:
+            self.intervals[name] = interval.give_back(
+                min(interval.gain, (MIN_CONTROLLED_EXCESS / excess) ** 2)
+            )
 
     def allow_for_bias(self, name: str, bias: float) -> None:
         """Widen an interval by a possible bias."""

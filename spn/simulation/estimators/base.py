@@ -312,6 +312,8 @@ class Estimation:
             name: self.estimands.compute_interval(sample, name, self.options.confidence)
             for name in self.functions
         }
+        for name in self.functions:
+            self.assessment.limit_gain(name)
         self.constants.widen_intervals(sample)
 
     # --- 3. diagnose ------------------------------------------------------------------------------

@@ -1,0 +1,200 @@
+"""Intervals with control variates, and with heavy tails in any structure, contain the true value.
+
+The references are closed forms, exact solutions of the same net, or a recursion in NumPy. Nominal
+95 % intervals must cover in 92 % of 200 runs, and in 90 % with a heavy tail. A run with a heavy tail
+may also end as not converged, but most must converge.
+"""
+
+import math
+import os
+
+import numpy as np
+import pytest
+
+import spn
+
+SEEDS = int(os.environ.get("SPN_SEEDS", "200"))
+POISSON = "place q  timed arrive : -> q ~ exp(rate = {})"
+CYCLE = "place source = 1, q  timed arrive : source -> source, q ~ exp(rate = 0.5) servers 1"
+CROWD = "place home = 1000000, q  timed arrive : home -> q ~ exp(rate = #home / 2000000) servers 1"
+PARETO = "pareto(alpha = 2.5, scale = 0.6)"  # with the mean 1 and the second moment 1.8
+LOGNORMAL = "lognormal(mean = 1, cv = 3)"
+LENGTH = "measure x = E(#q)"
+DESK = f"""{POISSON.format(8.5)}  place idle = 10, busy
+    immediate start : q, idle -> busy  timed end : busy -> idle ~ exp(mean = 1) servers inf"""
+OUTAGE = f"""{POISSON.format(0.5)}  place up = 1, down
+    timed serve : q -> ~ exp(mean = 1) servers 1 when #up == 1
+    timed fail : up -> down ~ exp(mean = {{}})  timed repair : down -> up ~ erlang(2, mean = {{}})"""
+DISKS = """place up = 4, down  timed fail : up -> down ~ erlang(2, mean = 1000) servers inf
+    timed rebuild : down -> up ~ erlang(2, mean = 1) servers inf"""
+
+
+def wait_in_mg1(load, second_moment):
+    """Return the mean number in an M/G/1 queue with the mean service time 1 (Pollaczek-Khinchine)."""
+    return load + load**2 * second_moment / (2 * (1 - load))
+
+
+def erlang_c(servers, load):
+    blocked = 1.0
+    for k in range(1, servers + 1):
+        blocked = load * blocked / (k + load * blocked)
+    return blocked / (1 - load / servers * (1 - blocked))
+
+
+def count_jobs_at(time):
+    """Return the mean number in an M/G/1 queue with PARETO service, to about 0.15 %."""
+    rng = np.random.default_rng(1)
+    runs = 4_000_000
+    arrival, departure, present = np.zeros((3, runs))
+    while arrival.min() < time:
+        arrival += rng.exponential(2, runs)
+        departure = np.maximum(arrival, departure) + 0.6 * (1 + rng.pareto(2.5, runs))
+        present += (arrival < time) & (departure > time)
+    return present.mean()
+
+
+WAITS = erlang_c(10, 8.5)
+DECAY = 0.9 * math.exp(-0.1 * 5)
+# the model, the true value or None for that of an exact method, and the precision
+LIGHT = {
+    "first look": (
+        f"{POISSON.format(0.5)} timed s : q -> ~ exp(mean = 1) servers 1 {LENGTH}",
+        1,
+        0.1,
+    ),
+    "short run": (
+        f"{POISSON.format(0.8)} timed s : q -> ~ exp(mean = 1) servers 1 {LENGTH}",
+        4,
+        0.08,
+    ),
+    "busy M/M/1": (
+        f"{POISSON.format(0.95)} timed s : q -> ~ exp(mean = 1) servers 1 {LENGTH}",
+        19,
+        0.03,
+    ),
+    "M/G/1": (
+        f"{POISSON.format(0.8)} timed s : q -> ~ lognormal(mean = 1, cv = 1) servers 1 {LENGTH}",
+        wait_in_mg1(0.8, 2),
+        0.015,
+    ),
+    "throughput": (
+        f"{POISSON.format(0.8)} timed s : q -> ~ det(1) servers 1  measure x = throughput(s)",
+        0.8,
+        0.001,
+    ),
+    "tail of a queue": (
+        f"{POISSON.format(0.8)} timed s : q -> ~ exp(mean = 1) servers 1  measure x = P(#q >= 15)",
+        0.8**15,
+        0.05,
+    ),
+    "share of calls": (
+        f"{DESK} measure x = P(time from arrive to start <= 0.5)",
+        1 - WAITS * math.exp(-1.5 * 0.5),
+        0.005,
+    ),
+    "percentile": (
+        f"{DESK} measure x = quantile(0.95, time from arrive to start)",
+        math.log(WAITS / 0.05) / 1.5,
+        0.03,
+    ),
+    "shared server": (
+        f"{POISSON.format(0.7)} timed s : q -> ~ uniform(0, 2) servers inf speed 1 / max(1, #q) {LENGTH}",
+        0.7 / 0.3,
+        0.015,
+    ),
+    "feedback": (
+        f"""{POISSON.format(0.4)} place out  timed s : q -> out ~ exp(mean = 1) servers 1
+        immediate again : out -> q weight 1  immediate leave : out -> weight 1  {LENGTH}""",
+        4,
+        0.02,
+    ),
+    "outages": (f"{OUTAGE.format(50, 10)} {LENGTH}", None, 0.02),
+    "rare outages": (f"{OUTAGE.format(10000, 100)} {LENGTH}", None, 0.1),
+    "deadline": (  # Barrer, Operations Research 5, 1957
+        f"""{POISSON.format(0.9)} place idle = 1, busy  immediate start : q, idle -> busy
+        timed end : busy -> idle ~ exp(mean = 1)  timed quit : q -> ~ det(5) servers inf
+        measure x = throughput(quit)""".replace("place q ", "place q order fifo "),
+        0.9 * 0.1 * DECAY / (1 - 0.9 * DECAY),
+        0.02,
+    ),
+    "rare loss": (
+        """place door, q  timed arrive : -> door ~ exp(rate = 0.5)
+        immediate enter : door -> q priority 2 when #q < 8  immediate drop : door ->
+        timed s : q -> ~ exp(mean = 1) servers 1  measure x = throughput(drop)""",
+        0.5 * 0.5**9 / (1 - 0.5**9),
+        0.05,
+    ),
+    "horizon": (
+        f"""place free = 60, q  timed arrive : free -> q ~ exp(rate = 0.9) servers 1
+        timed s : q -> free ~ erlang(2, mean = 1) servers 1  measure x = E(#q) over 0..100""",
+        None,
+        0.01,
+    ),
+    "time to failure": (f"{DISKS} measure x = E(time until #down >= 2)", None, 0.01),
+    "early failure": (f"{DISKS} measure x = P(time until #down >= 2 <= 500)", None, 0.02),
+}
+HEAVY = {
+    "cycle, Pareto": (f"{CYCLE} timed s : q -> ~ {PARETO} servers 1 {LENGTH}", wait_in_mg1(0.5, 1.8), 0.05),
+    "cycle, lognormal": (f"{CYCLE} timed s : q -> ~ {LOGNORMAL} servers 1 {LENGTH}", wait_in_mg1(0.5, 10), 0.1),
+    # So large a population changes the mean by less than 0.1 %.
+    "population": (f"{CROWD} timed s : q -> home ~ {PARETO} servers 1 {LENGTH}", wait_in_mg1(0.5, 1.8), 0.08),
+    "guard": (
+        f"""{POISSON.format(0.5)} place busy  immediate start : q -> busy when #busy == 0
+        timed s : busy -> ~ {PARETO} servers inf  measure x = E(#q + #busy)""",
+        wait_in_mg1(0.5, 1.8),
+        0.08,
+    ),
+    "shared link": (
+        f"{POISSON.format(0.7)} link wire(capacity = 1)  timed s : q -> ~ {LOGNORMAL} over wire {LENGTH}",
+        0.7 / 0.3,
+        0.05,
+    ),
+    "given time": (
+        f"{CYCLE} timed s : q -> ~ {PARETO} servers 1  measure x = E(#q) at 50",
+        lambda: count_jobs_at(50),
+        0.03,
+    ),
+    "passage": (
+        """place todo = 5  timed work : todo -> ~ pareto(alpha = 2.1, scale = 1.1) servers 1
+        measure x = E(time until #todo == 0)""",
+        5 * 2.1,
+        0.02,
+    ),
+}  # fmt: skip
+
+
+def simulate_seeds(text, expected, precision, **options):
+    """Return for each seed whether its interval covers, and the results."""
+    model = spn.parse(f"units none  {text}")
+    if expected is None:
+        exact = spn.solve(model)
+        assert exact.measures["x"].kind == "exact"
+        expected = exact["x"]
+    elif callable(expected):
+        expected = expected()
+    options |= {"precision": precision, "n_jobs": 1, "max_seconds": 900}
+    results = [spn.simulate(model, seed=seed, **options) for seed in range(SEEDS)]
+    covers = [abs(r["x"] - expected) <= r.measures["x"].error for r in results]
+    gains = [r.details.get("variance_reduction", {}).get("x", 1) for r in results]
+    print(
+        f"{sum(covers)} of {SEEDS} cover, {sum(r.converged for r in results)} converged; medians: "
+        f"gain {np.median(gains):.1f}, {np.median([r.details['firings'] for r in results]):,.0f} firings"
+    )
+    return covers, results
+
+
+@pytest.mark.parametrize("name", LIGHT)
+@pytest.mark.as_written
+def test_coverage_with_controls(name):
+    covers, results = simulate_seeds(*LIGHT[name])
+    assert sum(covers) >= 0.92 * SEEDS
+    assert all(r.converged for r in results)
+
+
+@pytest.mark.parametrize("name", HEAVY)
+@pytest.mark.as_written
+def test_coverage_with_heavy_tails(name):
+    covers, results = simulate_seeds(*HEAVY[name], max_firings=5e7)
+    converged = [x for x, r in zip(covers, results, strict=True) if r.converged]
+    assert sum(converged) >= 0.9 * len(converged)
+    assert len(converged) >= 0.75 * SEEDS  # Giving up would be an easy way to cover.
