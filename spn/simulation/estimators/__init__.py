@@ -9,11 +9,15 @@ view.
 The sequential procedure::
 
     base               its steps: sample, estimate, diagnose, decide
+    estimands          the measures as functions of the rewards
+    constants          the error of rewards that never varied
     assessment         the latest intervals and problems, compared with the target
+    checks             the order in which a sample is searched for problems
     convergence/       problems that show in the firings and token counts of the net
     diagnosis          problems that show in the estimates themselves
+    heavy_tails        the bias from delays that are too long to have been drawn
     stopping           whether to stop, and by how much to enlarge the sample
-    notes              what a result tells the user about the run
+    report, notes      what a result tells the user about the run
 
 An estimator for each kind of measure, which :mod:`spn.simulation.run` chooses::
 
@@ -29,11 +33,15 @@ Sampling::
     batch_means        batches of long runs, independent replications, and the sampling loop
     barriers           batch boundaries for nets that work in rounds
     activity           what a long run records for the convergence rules
-    transient          the kinds of measure, and one replication of each terminating kind
+    transient          the kinds of measure, and one replication up to a time
+    passages           one replication of a first passage
+    groups             short trajectories that share one replication
     mixture            nets with several recurrent classes
 
 Statistics::
 
+    samples            the rows that runs have yielded, and their intervals
+    controls/          control variates, which remove most of the noise
     intervals          jackknife intervals, the warm-up, and tests of stationarity
     quantiles          intervals of quantiles
     magnitude          cancelling terms, jumps and extremes in the formula of a measure

@@ -1,0 +1,206 @@
+"""Control variates have the mean 0, change no trajectory, and narrow the intervals that they should."""
+
+import math
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import numpy as np
+import pytest
+from scipy.integrate import quad
+
+import spn
+from spn.simulation.control import Control
+from spn.simulation.estimators.controls.hazards import tabulate_hazard
+from spn.simulation.estimators.controls.plan import MAX_CONTROLS, plan_controls
+from spn.simulation.estimators.controls.regression import subtract_noise
+from spn.simulation.streams import Simulator
+
+ROOT = Path(__file__).parents[3]
+FILES = sorted(
+    [*ROOT.glob("models/basics/*.spn"), *ROOT.glob("tests/data/ordinary/timer-*/model.spn")]
+)
+MG1 = """place q  timed arrive : -> q ~ exp(rate = 0.8)
+    timed serve : q -> ~ lognormal(mean = 1, cv = 1) servers 1"""
+MG1_LENGTH = 0.8 + 0.8**2 * 2 / (2 * 0.2)  # Pollaczek-Khinchine
+DISKS = """place up = 3, down  timed fail : up -> down ~ {}
+    timed rebuild : down -> up ~ uniform(0, 4) servers inf  measure x = E(time until #down >= 2)"""
+NETS = {
+    "weibull": DISKS.format("weibull(shape = 2, scale = 10) servers inf"),
+    "one clock": DISKS.format("lognormal(mean = 3, cv = 0.5) servers 1"),
+    "kinks": DISKS.format("triangular(low = 1, mode = 3, high = 9) servers inf"),
+    "scaled": DISKS.format("weibull(shape = 0.7, scale = 10) servers 2 speed 3"),
+    "resumed": DISKS.format("erlang(3, mean = 4) servers 1 memory resume when #down != 3"),
+    "through an immediate": """place up = 3, down, lost
+        timed fail : up -> down ~ weibull(shape = 2, scale = 10) servers inf
+        timed rebuild : down -> up ~ uniform(0, 4) servers inf
+        immediate lose : 2*down -> 2*up, lost  timed forget : lost -> ~ det(1) servers 1
+        measure x = throughput(lose)""",
+    "direct method": """place q, up = 1, down  timed arrive : -> q ~ exp(rate = 0.5)
+        timed serve : q -> ~ exp(mean = 1) servers 2 speed #up / 2 + 0.1
+        timed fail : up -> down ~ exp(mean = 9)  timed repair : down -> up ~ exp(mean = 3)
+        measure x = P(#q > 3)""",
+}
+
+
+def parse(text):
+    return spn.parse(f"units none  {text}")
+
+
+def create_simulator(model, *, is_controlled=True):
+    control = Control(n_jobs=1, max_seconds=math.inf, max_firings=math.inf)
+    simulator = Simulator(model.net.unfold(), (), 1, control)
+    if is_controlled:
+        simulator.use_controls(plan_controls(simulator.compiled, model.measures))
+    return simulator
+
+
+def get_gain(result):
+    return result.details.get("variance_reduction", {}).get("x", 1)
+
+
+def score_controls(simulator, runs, horizon=math.inf):
+    """Return the mean of each control that varies in many runs, in standard errors."""
+    totals = []
+    for k in range(runs):
+        engine = simulator.trajectory(k)
+        engine.run(200, horizon)
+        totals.append(engine.controls())
+    x = np.array(totals) @ simulator.controls.matrix
+    squares = (x - x.mean(axis=0)) ** 2
+    x = x[:, squares.max(axis=0) < 0.2 * squares.sum(axis=0)]
+    return x.mean(axis=0) / x.std(axis=0) * math.sqrt(runs)
+
+
+@pytest.mark.parametrize("path", FILES, ids=lambda path: f"{path.parent.name}/{path.stem}")
+def test_controls_of_the_models_have_the_mean_0(path):
+    model = spn.load(path)
+    simulator = create_simulator(model)
+    plain, controlled = (
+        s.trajectory(0) for s in (create_simulator(model, is_controlled=False), simulator)
+    )
+    assert plain.run(500, math.inf) == controlled.run(500, math.inf)
+    assert (plain.time, plain.marking) == (controlled.time, controlled.marking)
+    if simulator.controls is not None:
+        assert np.abs(score_controls(simulator, 300)).max(initial=0) < 5
+
+
+@pytest.mark.parametrize("horizon", [math.inf, 20])
+@pytest.mark.parametrize("name", NETS)
+@pytest.mark.as_written
+def test_summed_hazards_have_the_mean_0(name, horizon):
+    simulator = create_simulator(parse(NETS[name]))
+    has_table = any(source.hazard for source in simulator.controls.sources.values())
+    assert has_table == (name != "direct method")
+    scores = score_controls(simulator, 2000, horizon)
+    assert len(scores) == simulator.controls.matrix.shape[1]
+    assert np.abs(scores).max() < 4.5
+
+
+def test_table_of_a_hazard_leaves_out_a_kink():
+    distribution = parse("timed t : -> ~ shift(exp(mean = 1), 0.7)").net.transitions[0].distribution
+    start, linear, quadratic, is_used = tabulate_hazard(distribution).T
+    age_2 = 41 * 64  # the cell that starts at twice the mean
+    assert not is_used[1:age_2].all() and is_used[1:age_2].sum() >= age_2 - 2
+    # Only the hazard within that one cell is missing.
+    assert 2 * 1.7 - 0.7 - 0.01 < start[age_2] <= 2 * 1.7 - 0.7
+    assert (linear[age_2], quadratic[age_2]) == pytest.approx((2 * 1.7 / 64, 0), abs=1e-9)
+
+
+def test_regression_recovers_a_known_dependence():
+    rng = np.random.default_rng(1)
+    controls = rng.normal(size=(4, 100, 3))
+    values = 5 + 10 * controls[..., 0] + rng.normal(scale=0.1, size=(4, 100))
+    adjusted = subtract_noise(np.stack([np.ones_like(values), values], axis=2), controls)
+    assert adjusted[..., 1].std() == pytest.approx(0.1, rel=0.15)
+    assert adjusted[..., 1].mean() == pytest.approx(5, abs=0.02)
+
+
+def test_control_that_has_missed_its_jump_is_not_used():
+    """Until a failure occurs, its control only falls, in step with the duration of a batch."""
+    durations = np.random.default_rng(1).uniform(9, 11, size=(4, 100, 1))
+    rows = np.concatenate([durations, np.full_like(durations, 10)], axis=2)
+    assert np.array_equal(subtract_noise(rows, -1e-6 * durations), rows)
+
+
+@pytest.mark.parametrize(
+    ("measure", "expected"),
+    [
+        ("E(#q)", MG1_LENGTH),
+        ("E(time from arrive to serve)", MG1_LENGTH / 0.8),
+        ("P(#q == 0)", 0.2),
+    ],
+)
+def test_busy_queue_needs_far_fewer_firings(measure, expected):
+    result = spn.simulate(parse(f"{MG1}  measure x = {measure}"), seed=1, precision=0.005)
+    assert abs(result["x"] - expected) <= 2 * result.measures["x"].error
+    assert get_gain(result) > 10
+
+
+def test_percentile_of_a_response_time():
+    text = MG1.replace("lognormal(mean = 1, cv = 1)", "exp(mean = 1)")
+    result = spn.simulate(
+        parse(f"{text}  measure x = quantile(0.9, time from arrive to serve)"), seed=1
+    )
+    assert abs(result["x"] - math.log(10) / 0.2) <= 2 * result.measures["x"].error
+    assert get_gain(result) > 5
+
+
+def test_rare_failure_with_a_deadline_and_a_mean():
+    """Two units fail together if the second does within the repair time 1 of the first."""
+    model = parse("""place up = 2, down  timed fail : up -> down ~ exp(mean = 2000) servers inf
+        timed repair : down -> up ~ det(1) servers 1
+        measure x = E(time until #down == 2)  measure early = P(time until #down == 2 <= 100)""")
+    fatal = -math.expm1(-1 / 2000)
+    result = spn.simulate(model, seed=1)
+    assert result.converged and get_gain(result) > 100
+    assert abs(result["x"] - (1000 + 2000 * fatal) / fatal) <= 2 * result.measures["x"].error
+    # Both are up for all but a thousandth of the time, which is a tenth of the precision.
+    early, _ = quad(lambda t: -math.expm1(-min(1, 100 - t) / 2000) / 1000, 0, 100, points=[99])
+    assert abs(result["early"] - early) <= 2 * result.measures["early"].error + 1e-3 * early
+
+
+def test_controls_are_stopped_where_they_do_not_help(monkeypatch):
+    """The slowest of many delays depends on none of their sums."""
+    stops = []
+    stop = Simulator.stop_controls
+    monkeypatch.setattr(
+        Simulator, "stop_controls", lambda s: (stops.append(s.control.firings), stop(s))
+    )
+    model = parse("""place working = 200, done  timed work : working -> done ~ uniform(0, 1) servers inf
+        immediate all : 200*done -> 200*working  measure x = P(#working == 1)""")
+    result = spn.simulate(model, seed=1, engine="compiled", precision=0.015)
+    assert abs(result["x"] - 1 / 200) <= 2 * result.measures["x"].error
+    assert get_gain(result) == 1 and 0 < stops[0] < result.details["firings"] / 2
+
+
+def test_large_net_shares_the_controls_of_its_replicas():
+    model = parse("""for i in 1..60 { place q[i]  timed arrive[i] : -> q[i] ~ exp(rate = 0.7)
+        timed serve[i] : q[i] -> ~ uniform(0, 2) servers 1 }
+        measure x = sum(E(#q[i]) for i in 1..60)""")
+    assert create_simulator(model).controls.matrix.shape[1] <= MAX_CONTROLS
+    result = spn.simulate(model, seed=1, precision=0.003)
+    assert abs(result["x"] - 60 * (0.7 + 0.49 * 4 / 3 / 0.6)) <= 2 * result.measures["x"].error
+    assert get_gain(result) > 3
+
+
+@pytest.mark.parametrize("options", [{}, {"horizon": 200}], ids=["long runs", "replications"])
+def test_checkpoints_and_executors_keep_the_controls(tmp_path, options):
+    model = parse(f"{MG1}  measure x = E(#q)")
+    options = {"seed": 1, "precision": 0.02, **options}
+    expected = spn.simulate(model, **options)
+    assert get_gain(expected) > 1
+    path = tmp_path / "run.ckpt"
+    for _ in range(2):  # The second run reads all its work from the file.
+        assert spn.simulate(model, checkpoint=path, **options).measures == expected.measures
+    with ThreadPoolExecutor(2) as pool:
+        assert spn.simulate(model, executor=pool, **options).measures == expected.measures
+
+
+def test_heavy_tail_widens_the_interval_of_a_closed_net():
+    """Arrivals from a cycle cause the same waiting as those from a source."""
+    model = parse("""place source = 1, q  timed arrive : source -> source, q ~ exp(rate = 0.5) servers 1
+        timed serve : q -> ~ pareto(alpha = 2.1, scale = 1.1 / 2.1) servers 1  measure x = E(#q)""")
+    result = spn.simulate(model, seed=1, precision=0.05, max_firings=4e6)
+    second_moment = 2.1 * (1.1 / 2.1) ** 2 / 0.1
+    assert not result.converged
+    assert abs(result["x"] - (0.5 + 0.25 * second_moment)) <= result.measures["x"].error
