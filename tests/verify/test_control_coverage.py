@@ -125,7 +125,7 @@ LIGHT = {
         0.05,
     ),
     "horizon": (
-        f"""place free = 60, q  timed arrive : free -> q ~ exp(rate = 0.9) servers 1
+        """place free = 60, q  timed arrive : free -> q ~ exp(rate = 0.9) servers 1
         timed s : q -> free ~ erlang(2, mean = 1) servers 1  measure x = E(#q) over 0..100""",
         None,
         0.01,
