@@ -15,7 +15,8 @@ import spn
 
 SEEDS = int(os.environ.get("SPN_SEEDS", "200"))
 POISSON = "place q  timed arrive : -> q ~ exp(rate = {})"
-CYCLE = "place source = 1, q  timed arrive : source -> source, q ~ exp(rate = 0.5) servers 1"
+CYCLE = """place source = 1, back, q  timed arrive : source -> back, q ~ exp(rate = 0.5)
+    immediate again : back -> source"""
 CROWD = "place home = 1000000, q  timed arrive : home -> q ~ exp(rate = #home / 2000000) servers 1"
 PARETO = "pareto(alpha = 2.5, scale = 0.6)"  # with the mean 1 and the second moment 1.8
 LOGNORMAL = "lognormal(mean = 1, cv = 3)"
@@ -149,6 +150,7 @@ HEAVY = {
         0.7 / 0.3,
         0.05,
     ),
+    "servers for all": (f"{POISSON.format(5)} timed s : q -> ~ {PARETO} servers inf {LENGTH}", 5, 0.005),
     "given time": (
         f"{CYCLE} timed s : q -> ~ {PARETO} servers 1  measure x = E(#q) at 50",
         lambda: count_jobs_at(50),

@@ -261,7 +261,7 @@ class Batches:
         cut = self._cut([self._select_watched(run) for run in runs])
         noise = self.list_noise(n_batches) if n_batches - cut >= GROUPS else None
         adjusted = None
-        if noise is not None and (controls := self.simulator.controls):
+        if noise is not None and (controls := self.get_usable_controls()):
             adjusted = subtract_noise(np.array(runs), noise @ controls.matrix, cut)
             # With less noise, a transient shows sooner, and an unusual start is not taken for one.
             cut = self._cut(self._select_quieter(runs, adjusted, cut))
@@ -293,15 +293,22 @@ class Batches:
             activity=(self.summarise(cut),),
             disagree=self._disagreements >= MIN_DISAGREEMENTS,
         )
-        if adjusted is None or noise is None:
+        if noise is not None:
+            sample = replace(sample, noise=group_runs(noise[:, cut:]))
+        if adjusted is None:
             return sample
         rows = group_runs(adjusted[:, cut:])
         controlled = replace(sample, rows=rows, later=_shifted_totals(list(adjusted), cut))
-        return replace(sample, controlled=controlled, noise=group_runs(noise[:, cut:]))
+        return replace(sample, controlled=controlled)
+
+    def get_usable_controls(self) -> Controls | None:
+        """Return the control variates, once the runs are long enough to gain from them."""
+        is_long = self.streams[0].firings >= MIN_CONTROLLED_FIRINGS
+        return self.simulator.controls if is_long else None
 
     def list_noise(self, n_batches: int) -> Floats | None:
-        """Return the control totals of the first batches, shape (runs, batches, totals), if of use."""
-        if self.simulator.controls is None or self.streams[0].firings < MIN_CONTROLLED_FIRINGS:
+        """Return the control totals of the first batches, shape (runs, batches, totals), if known."""
+        if self.simulator.controls is None:
             return None
         runs = [run for s in self.streams if (run := s.list_noise(n_batches)) is not None]
         return np.array(runs) if len(runs) == len(self.streams) > 1 else None

@@ -143,7 +143,7 @@ class TokenBatches(Batches):
             n = min(len(s.rows) for s in self.token_streams)
             self.pooled = [s.times[n - sample.batches : n] for s in self.token_streams]
             noise = self.list_noise(n)
-            controls = self.simulator.controls
+            controls = self.get_usable_controls()
             self.pooled_controls = None
             if noise is not None and controls is not None:
                 self.pooled_controls = noise[:, n - sample.batches :] @ controls.matrix

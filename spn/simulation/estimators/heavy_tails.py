@@ -20,6 +20,7 @@ from spn.core.measure import FiringRate, Horizon, Passage, Reward, Throughput
 from spn.simulation.estimators import diagnosis
 from spn.simulation.estimators.assessment import Assessment
 from spn.simulation.estimators.batch_means import group_replications
+from spn.simulation.estimators.controls.regression import ROWS_PER_CONTROL
 from spn.simulation.estimators.convergence.facts import Problem
 from spn.simulation.estimators.convergence.tails import UnseenWaiting, find_unseen_share
 from spn.simulation.estimators.estimands import Estimands
@@ -27,9 +28,6 @@ from spn.simulation.estimators.intervals import compute_pseudo_values
 from spn.simulation.estimators.quantiles import QuantileInterval
 from spn.simulation.estimators.samples import Outcome, Sample, sum_activity
 
-# A coefficient is reduced by this many standard errors, by judgement. Mere noise, multiplied by a
-# large unseen moment, would otherwise hold up measures that do not depend on the delay.
-STANDARD_ERRORS = 1.5
 MIN_ROWS = 16  # for a fit of two coefficients
 
 type Bias = tuple[str, float, str]  # a measure, its bias in base units, and the cause
@@ -111,8 +109,11 @@ def _extrapolate(
         is_linear = name in assessment.probabilities or all(map(_is_linear, facts.terms[name]))
         order = 1 if is_linear else 2
         effects = [
-            (_estimate_effect(pseudo, sums[:, :order], missing[:order]), facts.family_name(i))
-            for i, sums, missing in tails
+            (
+                _estimate_effect(pseudo, sums[:, :order], others, missing[:order]),
+                facts.family_name(i),
+            )
+            for i, sums, others, missing in tails
         ]
         if effects:
             yield name, math.fsum(effect for effect, _ in effects), max(effects)[1]
@@ -120,8 +121,12 @@ def _extrapolate(
 
 def _list_tails(
     noise: Floats, unseen: UnseenWaiting, controls: Controls
-) -> Iterator[tuple[int, Floats, Floats]]:
-    """Yield heavy-tailed transitions, with their draws and squares by row, and what these lack."""
+) -> Iterator[tuple[int, Floats, Floats, Floats]]:
+    """Yield heavy-tailed transitions with three arrays.
+
+    These are the sums of their draws and squares by row, the controls of the other transitions by
+    row, and what each row lacks of the two sums.
+    """
     facts = unseen.facts
     groups = set(facts.groups[unseen.heavy].tolist())
     by_total = {s.square: i for i, s in controls.sources.items() if facts.groups[i] in groups}
@@ -132,7 +137,9 @@ def _list_tails(
         longest = unseen.horizon / facts.mean_delays[i]
         shares = [find_unseen_share(facts.distribution(i), draws, k, longest) for k in (1, 2)]
         missing = draws / len(noise) * np.multiply(shares, [1, 1 + source.variance])
-        yield i, noise[:, [source.total, square]], missing
+        own = [source.total, square, *(total for _, total in source.terms)]
+        others = noise @ controls.matrix[:, ~controls.matrix[own].any(axis=0)]
+        yield i, noise[:, own[:2]], others[:, : len(noise) // ROWS_PER_CONTROL], missing
 
 
 def _is_linear(reward: Reward) -> bool:
@@ -144,16 +151,14 @@ def _is_linear(reward: Reward) -> bool:
     return isinstance(reward, Passage) and reward.reward is None
 
 
-def _estimate_effect(pseudo: Floats, sums: Floats, missing: Floats) -> float:
-    """Return the change of a measure if each row had the `missing` amounts more of the `sums`."""
-    x = sums - sums.mean(axis=0)
-    y = pseudo - pseudo.mean()
+def _estimate_effect(pseudo: Floats, sums: Floats, others: Floats, missing: Floats) -> float:
+    """Return the change of a measure if each row had the `missing` amounts more of the `sums`.
+
+    The `others` only remove noise from the fit.
+    """
+    x = np.hstack([sums, others])
+    x = x - x.mean(axis=0)
     scale = np.sqrt((x**2).sum(axis=0))
-    if not scale.all():
-        return 0.0
-    inverse = np.linalg.pinv((x / scale).T @ (x / scale))
-    coefficients = inverse @ (x / scale).T @ y
-    residual_variance = ((y - x / scale @ coefficients) ** 2).mean()
-    change = missing / scale
-    error = math.sqrt(max(0.0, residual_variance * (change @ inverse @ change)))
-    return max(0.0, abs(float(coefficients @ change)) - STANDARD_ERRORS * error)
+    scale[scale == 0] = math.inf
+    coefficients = np.linalg.lstsq(x / scale, pseudo - pseudo.mean(), rcond=1e-5)[0] / scale
+    return abs(float(coefficients[: len(missing)] @ missing))

@@ -198,7 +198,8 @@ def test_checkpoints_and_executors_keep_the_controls(tmp_path, options):
 
 def test_heavy_tail_widens_the_interval_of_a_closed_net():
     """Arrivals from a cycle cause the same waiting as those from a source."""
-    model = parse("""place source = 1, q  timed arrive : source -> source, q ~ exp(rate = 0.5) servers 1
+    model = parse("""place source = 1, back, q  immediate again : back -> source
+        timed arrive : source -> back, q ~ exp(rate = 0.5)
         timed serve : q -> ~ pareto(alpha = 2.1, scale = 1.1 / 2.1) servers 1  measure x = E(#q)""")
     result = spn.simulate(model, seed=1, precision=0.05, max_firings=4e6)
     second_moment = 2.1 * (1.1 / 2.1) ** 2 / 0.1
