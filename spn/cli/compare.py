@@ -15,6 +15,7 @@ from spn.cli.terminal import echo, print_blocks, print_note, status
 from spn.core import budget
 from spn.core.display import ResultBlock
 from spn.core.errors import ModelError, make_error
+from spn.core.note import NoteKind
 from spn.core.result_table import MODEL, ResultTable
 
 
@@ -146,7 +147,25 @@ class Compare(AnalysisCommand):
             code = self.present(table, models, _to_json(table), remaining)
         if "best" in options and not options.keys() & {"search", "crossing"}:
             _advise_search(table, varied)
-        return _judge_requirements(table) if "require" in options and table.complete else code
+        if "require" in options and table.complete:
+            return _judge_requirements(table)
+        return Code.OK if code == Code.FAILED and _has_optima_despite_overload(table) else code
+
+
+def _has_optima_despite_overload(table: ResultTable) -> bool:
+    """Return whether a search has succeeded, although the net is overloaded in a part of its range."""
+    optima = table.details.get("optima")
+    if not (optima and table.complete and len(optima) == len([*table.along(optima[0]["over"])])):
+        return False
+    return all(
+        row.result
+        and not row.result.failures
+        and (
+            row.result.converged
+            or any(n.kind is NoteKind.NO_STEADY_STATE for n in row.result.notes)
+        )
+        for row in table
+    )
 
 
 def _take_search(varied: dict[str, str], *, has_aim: bool) -> tuple[str, str, str] | None:

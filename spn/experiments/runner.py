@@ -29,7 +29,7 @@ from spn.core.errors import (
 from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.units import read_literal_unit
 from spn.core.files import StrPath
-from spn.core.formatting import common_unit, join_names
+from spn.core.formatting import common_unit, join_names, number, with_unit
 from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.core.measure import DISCARDED, STALENESS, STALENESS_P99, follows_gradients
@@ -610,7 +610,7 @@ class _Batch:
                 continue
         first, *others = {render(d): d for d in errors}.values()
         if varied := [name for name in asked.params if name in asked.coordinates]:
-            values = ", ".join(f"{name} = {asked.coordinates[name]}" for name in varied)
+            values = ", ".join(f"{name} = {_format_coordinate(asked, name)}" for name in varied)
             first = replace(first, notes=(*first.notes, f"this came up at {values}"))
         return OpenQuestionError(first, *others)
 
@@ -670,6 +670,16 @@ def _make_self_contained(task: _Task) -> _Task:
 
 def _hash(*values: object) -> str:
     return hashlib.sha256(canonical(values).encode()).hexdigest()
+
+
+def _format_coordinate(point: Point, name: str) -> str:
+    """Return a value as the user wrote it, or with a unit if a search has chosen it."""
+    value = point.coordinates[name]
+    for parameter in point.load().parameters if isinstance(value, float) else ():
+        if parameter.name == name:
+            unit, factor = common_unit([value], parameter.dimension)
+            return with_unit(number(value / factor), unit)
+    return str(value)
 
 
 def _build_rows(

@@ -79,7 +79,7 @@ class Progress:
         v = self.measures[self.measure]
         value = f"{self.measure} {number(v.value / v.unit_factor, 4)} {v.unit}".rstrip()
         if self.relative:
-            return f"{value} ±{100 * self.worst:.2g} % (target {100 * self.precision:.2g} %)"
+            return f"{value} ±{number(100 * self.worst, 2)} % (target {100 * self.precision:.2g} %)"
         width = (v.half_width or 0.0) / v.unit_factor
         return (
             f"{value} ±{number(width, 2)} (target "

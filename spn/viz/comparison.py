@@ -201,7 +201,21 @@ def mark_optima(table: ResultTable, chart: Chart, x: str, y: str) -> Chart:
                         name=name, x=ends, y=(height, height), kind="range", colour=ANSWER_COLOUR
                     )
                 )
-    return replace(chart, series=(*chart.series, *marks))
+    first, *others = chart.series
+    if not (optima[1:] or optima[0]["half_width"] or first.labels or at[0] in first.x):
+        first = _insert_point(first, at[0], heights[0])  # The scan alone would cut off the peak.
+    return replace(chart, series=(first, *others, *marks))
+
+
+def _insert_point(series: Series, x: float, y: float) -> Series:
+    """Return a line that also passes through an exact point."""
+    k = int(np.searchsorted(series.x, x))
+    added = {"x": x, "y": y, "low": math.nan, "high": math.nan, "gaps": ""}
+    columns = {name: getattr(series, name) for name in added}
+    longer: dict[str, Any] = {
+        n: (*old[:k], added[n], *old[k:]) for n, old in columns.items() if old
+    }
+    return replace(series, **longer)
 
 
 def _focus(table: ResultTable, axis: Axis, rows: Sequence[Row], y: str) -> Axis:

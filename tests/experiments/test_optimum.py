@@ -183,3 +183,12 @@ def test_command_line(tmp_path, capsys):
     assert "only one range" in capsys.readouterr().err
     assert main([*command, "x=1..2", "-O", "best=min"]) == 0
     assert "write x=1.0..2.0" in capsys.readouterr().err
+
+
+def test_overloaded_part_of_the_range_is_no_failure(tmp_path, capsys):
+    """The cost mu + 10 / (mu - 10) of an M/M/1 queue is least at 10 + sqrt(10)."""
+    path = tmp_path / "speed.spn"
+    path.write_text("""param mu : 1/s = 15/s  place q  timed a : -> q ~ exp(rate = 10/s)
+        timed s : q -> ~ exp(rate = mu) servers 1  measure cost = mu * 1 s + E(#q)""")
+    assert main(["compare", str(path), "--over", "mu=8/s..56/s", "-O", "best=min"]) == 0
+    assert "mu = 13.16/s" in capsys.readouterr().out

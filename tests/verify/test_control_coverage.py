@@ -132,6 +132,16 @@ LIGHT = {
         0.01,
     ),
     "time to failure": (f"{DISKS} measure x = E(time until #down >= 2)", None, 0.01),
+    "second cause": (
+        """place up = 2, down, calm = 1, alarm, fire
+        timed fail : up -> down ~ exp(mean = 20000) servers inf
+        timed fix : down -> up ~ exp(mean = 10) servers 1
+        timed smoke : calm -> alarm ~ exp(mean = 2e8)  timed clear : alarm -> calm ~ exp(mean = 1)
+        timed burn : alarm -> fire ~ exp(mean = 4)
+        measure x = P(time until (#up == 0 or #fire > 0) <= 9000)""",
+        None,
+        0.05,
+    ),
     "early failure": (f"{DISKS} measure x = P(time until #down >= 2 <= 500)", None, 0.02),
 }
 HEAVY = {

@@ -83,8 +83,11 @@ def describe_certain_deadlock(graph: MarkingGraph | None) -> str:
     )
 
 
-def note_unfired(facts: NetFacts, sample: Outcome) -> Iterator[Note]:
-    """Name the transitions that never fired, whose effect the intervals cannot contain."""
+def note_unfired(facts: NetFacts, sample: Outcome, excluded: Sequence[int] = ()) -> Iterator[Note]:
+    """Name the transitions that never fired, whose effect the intervals cannot contain.
+
+    The `excluded` ones are known to be unable to fire in these runs.
+    """
     firings = [run.firings for runs in sample.activity for run in runs]
     where = "the simulated time"
     if activity := get_mean_activity(sample):
@@ -93,7 +96,11 @@ def note_unfired(facts: NetFacts, sample: Outcome) -> Iterator[Note]:
         if sample.replications > OBSERVED:  # Later replications keep no counters.
             firings = [extrapolate_firings(facts, counters, sample.replications)]
             where = f"a sample of {OBSERVED} replications"
-    if firings and (names := list_unfired(facts, np.sum(firings, axis=0))):
+    if not firings:
+        return
+    total = np.sum(firings, axis=0)
+    total[list(excluded)] = 1
+    if names := list_unfired(facts, total):
         message = f"{_list_names(names)} never fired in {where}"
         yield Note(message, NoteKind.UNFIRED, subjects=tuple(names))
 

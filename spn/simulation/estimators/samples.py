@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import field, replace
 from typing import Protocol
 
@@ -26,9 +26,7 @@ CONSTANT_TOLERANCE = 1e-12  # relative difference attributed to rounding
 # Control variates are used if they reduce a half-width at least to this share. A smaller gain may
 # be chance, and always taking the narrower of two intervals would lower the coverage.
 MAX_CONTROLLED_SHARE = 0.85
-# What a sample of n observations has missed can change a mean by about 3 / n standard deviations,
-# however well controls explain the rest. That is this many plain half-widths, divided by sqrt(n).
-UNEXPLAINED = 1.5
+MISSED = 3.0  # unusual observations that a sample may lack, by the rule of three
 
 
 @immutable(kw_only=True)
@@ -113,9 +111,8 @@ class Sample:
         if self.controlled is None or not 0 < plain.half_width < math.inf:
             return plain
         narrow = self.controlled.interval(function, confidence, magnitude)
-        observations = self.streams * self.batches or self.replications
-        least = UNEXPLAINED * plain.half_width / math.sqrt(observations)
-        half_width = max(narrow.half_width, least)
+        least = self._bound_missed(function, plain)
+        half_width = math.hypot(narrow.half_width, least)
         if not (
             half_width < MAX_CONTROLLED_SHARE * plain.half_width
             and self._is_possible(function, narrow.value)
@@ -125,17 +122,33 @@ class Sample:
         (part,) = narrow.parts
         part = replace(
             part,
-            variance=max(part.variance, plain.parts[0].variance * (least / plain.half_width) ** 2),
+            variance=part.variance + plain.parts[0].variance * (least / plain.half_width) ** 2,
             correlation=max(part.correlation, plain.correlation),
         )
         gain = (plain.half_width / half_width) ** 2
         return replace(narrow, half_width=half_width, parts=(part,), gain=gain)
 
+    def _bound_missed(self, function: Function, plain: Interval) -> float:
+        """Return the error from what a sample has missed, which no control variate can explain.
+
+        Each missed observation counts as one standard deviation or, if that is more, as one of the
+        events that the measure consists of. After 20 losses of data, a second cause that has not
+        occurred may still add 15 %. A count of n events has the relative variance 1 / n.
+        """
+        variance = plain.parts[0].variance
+        observations = self.streams * self.batches or self.replications
+        size = max(abs(plain.value), plain.magnitude)
+        if 0.5 < size < 1 and all(function(x) <= 1 for x in self._list_rates()):
+            size = 1 - size  # The exceptions are the events.
+        return MISSED * max(math.sqrt(variance / observations), variance / size if size else 0.0)
+
+    def _list_rates(self) -> Iterator[Floats]:
+        return (row[1:] / row[0] for row in self.rows if row[0] > 0)
+
     def _is_possible(self, function: Function, value: float) -> bool:
         """Return whether a value lies between those of two rows, as a probability below 0 does not."""
-        rates = [row[1:] / row[0] for row in self.rows if row[0] > 0]
-        is_above = any(function(x) <= value for x in rates)
-        return is_above and any(function(x) >= value for x in rates)
+        is_above = any(function(x) <= value for x in self._list_rates())
+        return is_above and any(function(x) >= value for x in self._list_rates())
 
     def _compute_interval(
         self, function: Function, confidence: float, magnitude: Function | None

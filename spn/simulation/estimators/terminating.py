@@ -45,6 +45,7 @@ from spn.simulation.estimators.intervals import (
     unobserved_probability_bound,
     unobserved_rate_bound,
 )
+from spn.simulation.estimators.notes import note_unfired
 from spn.simulation.estimators.passages import PassageReplicator, passage_horizon
 from spn.simulation.estimators.quantiles import evaluate_at_quantile, order_statistic_interval
 from spn.simulation.estimators.recurrent_classes import closed_classes, marking_graph
@@ -277,6 +278,12 @@ class PassageEstimation(TransientEstimation):
         yield from super()._notes(sample)
         for message in self._describe_missed_condition(sample):
             yield Note(message, measures=tuple(self.functions))
+
+    def _note_unfired(self, sample: Outcome) -> Iterator[Note]:
+        """Leave out what can fire only after the target, such as the repair of a fatal failure."""
+        rates = (FiringRate(t.name) for t in self.model.net.transitions)
+        late = [i for i, rate in enumerate(rates) if not self.value_ranges.may_vary(rate, 0)]
+        return note_unfired(self.facts, sample, late)
 
     def _describe_missed_condition(self, sample: Sample) -> Iterator[str]:
         if not self._are_all_infinite and (missed := np.isinf(sample.each).any(axis=1).sum()):

@@ -318,8 +318,12 @@ def _is_saturated(net: Net, result: Result, limit: int) -> bool:
     """Return whether long queues stay full, although more tokens would not speed up service."""
     if limit < LONG_QUEUE or BOUNDARY not in result.measures:
         return False
-    if any(float(t.servers) > limit or nodes.places_of(t.speed) for t in timed_transitions(net)):
-        return False
+    most = bounds(find_shape(net)).most
+    for t in timed_transitions(net):
+        # The tokens of a bounded place, such as busy agents, limit the clocks as servers do.
+        inputs = (most.get(place, math.inf) for place in find_arc_places(t, INPUT))
+        if min([float(t.servers), *inputs]) > limit or nodes.places_of(t.speed):
+            return False
     return result[POPULATION] > HALF_FULL * limit
 
 

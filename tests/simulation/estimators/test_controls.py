@@ -205,3 +205,26 @@ def test_heavy_tail_widens_the_interval_of_a_closed_net():
     second_moment = 2.1 * (1.1 / 2.1) ** 2 / 0.1
     assert not result.converged
     assert abs(result["x"] - (0.5 + 0.25 * second_moment)) <= result.measures["x"].error
+
+
+SECOND_CAUSE = """place up = 2, down, calm = 1, alarm, fire
+    timed fail : up -> down ~ exp(mean = 20000) servers inf
+    timed fix : down -> up ~ exp(mean = 10) servers 1
+    timed smoke : calm -> alarm ~ exp(mean = 2e8)  timed clear : alarm -> calm ~ exp(mean = 1)
+    timed burn : alarm -> fire ~ exp(mean = 4)
+    measure x = P(time until (#up == 0 or #fire > 0) <= 9000)"""
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_interval_allows_for_a_cause_that_has_hardly_occurred(seed):
+    """The hazard explains all the noise of the disks, but a fire adds 2 %."""
+    model = parse(SECOND_CAUSE)
+    result = spn.simulate(model, seed=seed, precision=0.1)
+    assert get_gain(result) > 3
+    assert abs(result["x"] - spn.solve(model)["x"]) <= result.measures["x"].error
+
+
+def test_repair_after_the_target_is_not_reported_as_unfired():
+    model = parse("""place up = 1, crashed  timed fail : up -> crashed ~ uniform(0, 2)
+        timed reboot : crashed -> up ~ det(1)  measure x = E(time until #crashed == 1)""")
+    assert not spn.simulate(model, seed=1).notes
