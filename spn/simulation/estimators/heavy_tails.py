@@ -22,7 +22,11 @@ from spn.simulation.estimators.assessment import Assessment
 from spn.simulation.estimators.batch_means import group_replications
 from spn.simulation.estimators.controls.regression import ROWS_PER_CONTROL
 from spn.simulation.estimators.convergence.facts import Problem
-from spn.simulation.estimators.convergence.tails import UnseenWaiting, find_unseen_share
+from spn.simulation.estimators.convergence.tails import (
+    UnseenWaiting,
+    find_unseen_share,
+    has_light_square,
+)
 from spn.simulation.estimators.estimands import Estimands
 from spn.simulation.estimators.intervals import compute_pseudo_values
 from spn.simulation.estimators.quantiles import QuantileInterval
@@ -51,8 +55,12 @@ def check_heavy_tails(
     if controls is not None and isinstance(sample, Sample):
         biases += _extrapolate(estimands, assessment, sample, unseen, controls)
     largest = {name: (bias, cause) for name, bias, cause in sorted(biases)}
+    # If the squares of the draws are controls, an estimate that uses them has their true mean.
+    is_corrected = all(has_light_square(estimands.facts.distribution(i)) for i in unseen.heavy)
     for name, (bias, cause) in largest.items():
         interval = assessment.intervals[name]
+        if is_corrected and interval.gain > 1:
+            continue
         yield from diagnosis.check_heavy_tail(name, interval, bias, cause, estimands.precision)
 
 

@@ -15,9 +15,10 @@ from collections.abc import Iterator, Mapping
 
 import numpy as np
 
+from spn.core.compiled.clocks import is_positive_constant
 from spn.core.errors import SpnError
 from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import ONE, constant
+from spn.core.expr.nodes import constant
 from spn.core.grouping import index_items
 from spn.core.immutable import immutable
 from spn.core.net import semantics
@@ -127,9 +128,9 @@ def _has_free_arrivals(net: Net) -> bool:
     """
     unlimited = {place.name for place in net.places if place.capacity is None}
     for t in timed_transitions(net):
-        is_unconditional = t.guard is None and t.speed is ONE
+        is_unconditional = t.guard is None and is_positive_constant(t.speed)
         only_adds = all(
-            arc.kind is OUTPUT and arc.place in unlimited and arc.multiplicity is ONE
+            arc.kind is OUTPUT and arc.place in unlimited and is_positive_constant(arc.multiplicity)
             for arc in t.arcs
         )
         if t.arcs and is_unconditional and only_adds:

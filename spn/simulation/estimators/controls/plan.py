@@ -48,7 +48,7 @@ from spn.structural.bounds import bounds
 
 # These values are judgements. A regression has 192 to 384 rows, and each control should have four.
 MAX_CONTROLS = 96
-MAX_WEIGHTS = 6  # of one transition; each adds a few percent to the time of its firings
+MAX_WEIGHTS = 4  # of one transition; each adds a few percent to the time of its firings
 MIN_QUEUE = 3  # tokens that a place must be able to hold to serve as a weight
 MAX_EVENTS = 4  # With more measured events than this, they are the bins of a distribution.
 MAX_SEARCHED = 400  # transitions of a net in which queues and events are looked for
