@@ -263,8 +263,10 @@ class Batches:
         adjusted = None
         if noise is not None and (controls := self.get_usable_controls()):
             adjusted = subtract_noise(np.array(runs), noise @ controls.matrix, cut)
-            # With less noise, a transient shows sooner, and an unusual start is not taken for one.
-            cut = self._cut(self._select_quieter(runs, adjusted, cut))
+            # With less noise, a short transient shows sooner, and an unusual start is not taken for
+            # a long one. But what is left has outliers, which must not cause a long cut by themselves.
+            short = int(MAX_WARM_UP * n_batches / (1 + MAX_WARM_UP))
+            cut = min(self._cut(self._select_quieter(runs, adjusted, cut)), max(cut, short))
         for s in self.streams:
             s.warm_up = cut * s.batch
         groups = [regroup(run[cut:], GROUPS) for run in runs if n_batches - cut >= GROUPS]

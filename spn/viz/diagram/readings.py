@@ -220,5 +220,6 @@ def _choose_rate_unit(model: Model, highest: float) -> tuple[str, float]:
         return "", 1
     if not 0 < highest < (MIN_TRAINING_RATE if is_training(model) else MIN_RATE):
         return "/s", 1
-    unit = next((u for u in ("min", "h", "d") if highest * TIME_UNITS[u] >= 1), "year")
+    # A rate of exactly 1/min is common, and its estimate may be a little lower.
+    unit = next((u for u in ("min", "h", "d") if highest * TIME_UNITS[u] >= 0.95), "year")
     return f"/{unit}", float(TIME_UNITS[unit])
