@@ -1,5 +1,6 @@
-"""The table of sizes in docs/reference/architecture.md agrees with the package."""
+"""The table of sizes in docs/reference/architecture.md agrees with the package, whose names are stable."""
 
+import ast
 import re
 from collections import Counter
 from pathlib import Path
@@ -26,3 +27,16 @@ def test_sizes_are_current_and_cover_every_package():
         assert int(stated.replace(",", "")) == pytest.approx(lines[cell], rel=0.1), cell
         true_share = 100 * lines[cell] / lines.total()
         assert int(share) == pytest.approx(true_share, rel=0.1, abs=1), cell
+
+
+def test_no_lazy_name_of_a_package_is_also_its_module():
+    """Importing the module first would replace the name, so the order of imports would matter."""
+    hidden = [
+        f"{file}: {alias.asname or alias.name}"
+        for file in (ROOT / "spn").rglob("__init__.py")
+        for node in ast.walk(ast.parse(file.read_bytes()))
+        if isinstance(node, ast.ImportFrom) and node.is_lazy
+        for alias in node.names
+        if any((file.parent / f"{alias.asname or alias.name}{end}").exists() for end in ("", ".py"))
+    ]
+    assert not hidden

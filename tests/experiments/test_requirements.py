@@ -242,7 +242,7 @@ def test_the_best_of_several_models():
 
 def test_a_simulation_runs_only_as_long_as_its_verdict_needs():
     loads = [0.2, 0.5, 0.6, 1, 1.2]
-    limit = 1.01 * mean_response(0.5)
+    limit = 1.002 * mean_response(0.5)
     table = spn.compare(single_server(), {"load": loads}, require=f"response <= {limit} s", **SURE)
     assert [row.meets for row in table] == [True, True, False, False, False]
     far, near, _, critical, overloaded = (row.result.details["firings"] for row in table)

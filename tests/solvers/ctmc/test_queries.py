@@ -177,7 +177,9 @@ def test_constants_at_times() -> None:
     tolerance = 4 * math.sqrt(math.exp(-1) * (1 - math.exp(-1)) / 4096)
     assert result["x"] == pytest.approx(math.exp(-1.999 / 2), abs=tolerance)
     assert result["y"] == pytest.approx(math.exp(-1), abs=tolerance)
-    assert result["z"] == pytest.approx(result["y"])  # the same event in the same runs
+    assert result["z"] == pytest.approx(
+        result["y"], abs=result.measures["z"].error
+    )  # the same event
     # none of 4096 was otherwise
     assert result["w"] == 1 and result.measures["w"].half_width == pytest.approx(
         1 - 0.05 ** (1 / 4096)
