@@ -138,7 +138,7 @@ def test_a_gap_in_the_values_is_pointed_out():
 
 
 def test_a_short_run_that_missed_the_busy_periods_does_not_decide():
-    """A separate simulation in plain Python gives 996 ms. These seeds give under 900 ms at first."""
+    """The recursion of Kiefer and Wolfowitz gives 979 ± 6 ms from 4e8 jobs; short runs give less."""
     model = spn.parse("""place waiting order fifo, idle = 8, busy
 timed arrive : -> waiting ~ exp(rate = 70/s)
 immediate start : waiting, idle -> busy
@@ -149,7 +149,7 @@ measure p99 in ms = quantile(0.99, time from arrive to done)""")
         assert not table[0].meets
     # The interval reaches far up, but that must not keep its lower end from refuting a limit.
     (row,) = spn.compare(model, require="p99 <= 750 ms", seed=1, max_firings=5e6, n_jobs=1)
-    assert row.meets is False and 0.75 < row.measures["p99"].low < 0.996 < row.measures["p99"].high
+    assert row.meets is False and 0.75 < row.measures["p99"].low < 0.979 < row.measures["p99"].high
     with pytest.raises(spn.ModelError, match="write 900 ms"):
         spn.compare(model, require="p99 <= 900")
 

@@ -10,6 +10,7 @@ import pytest
 
 import spn
 from spn.cli.main import main
+from spn.simulation.estimators.convergence.facts import LONG_RUN
 from spn.solvers.auto import truncation
 
 ARRIVALS = """units none  param load : number = 1.2  place q
@@ -192,14 +193,14 @@ def test_overload_is_reported_early_and_does_not_hold_up_the_next_queue():
         timed leave : next -> ~ exp(rate = 1.25) servers 1"""
     )
     reports = []
-    result = spn.simulate(model, seed=1, n_jobs=1, precision=0.002, progress=reports.append)
+    result = spn.simulate(model, seed=1, n_jobs=1, progress=reports.append)
     check_overload(result)
     downstream = result.measures["downstream"]
     assert abs(downstream.value - 4) <= 2 * downstream.error <= 0.02 * downstream.value
     assert result.details["firings"] < 4e7  # It takes over 1e8 if the trend counts as a warm-up.
     first = next(report for report in reports if report.growing)
     assert (first.growing, first.measures["length"].value) == (("q",), math.inf)
-    assert first.firings <= result.details["firings"] / 2
+    assert first.firings < 1.1 * LONG_RUN < result.details["firings"]
 
 
 @pytest.mark.heavy

@@ -84,7 +84,7 @@ class PatientRule:
 
     A rule that accepts wide intervals could otherwise end a run that has merely missed the long busy
     periods. In an M/G/8 queue at load 0.875, some runs give the 99th percentile as 750 ± 100 ms
-    after 50,000 firings, although it is 990 ms.
+    after 50,000 firings, although it is 980 ms.
     """
 
     rule: StoppingRule
