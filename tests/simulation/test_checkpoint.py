@@ -218,7 +218,7 @@ def test_killed_at_any_moment(tmp_path: Path) -> None:
 import spn
 from spn.simulation import record
 record.EVERY, record.SHARE = 0.0, 1e9
-options = dict(seed=4, precision=0.015)
+options = dict(seed=4, precision=0.001)
 print(spn.simulate(spn.load("basics/mm1k.spn"), checkpoint={str(path)!r}, **options).to_dict()["measures"])
 """
     kills = 0
@@ -237,7 +237,7 @@ print(spn.simulate(spn.load("basics/mm1k.spn"), checkpoint={str(path)!r}, **opti
             process.send_signal(signal.SIGKILL)
             kills += 1
         process.communicate()
-    alone = spn.simulate(spn.load("basics/mm1k.spn"), seed=4, precision=0.015)
+    alone = spn.simulate(spn.load("basics/mm1k.spn"), seed=4, precision=0.001)
     assert kills
     assert out.strip() == str(alone.to_dict()["measures"])
 

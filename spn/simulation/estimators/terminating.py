@@ -58,7 +58,7 @@ from spn.statespace.space import Limits
 
 # Short trajectories run in groups that share one set-up. These values are judgements of cost.
 TIMES_PER_SET_UP = 4  # Stopping this often counts like setting up one trajectory.
-PASSAGE_REPEATS = 256  # Each passage has a row of its own, so larger groups would gain little.
+PASSAGE_REPEATS = 64  # An estimate needs two groups, which a low limit on firings must allow.
 
 
 class TransientConstants(ConstantRewards):

@@ -8,6 +8,7 @@ import pytest
 
 import spn
 from spn.experiments.expectations import Outcome, check_expectations
+from spn.simulation.estimators.base import Estimation
 
 MODES = """
     place fast = 1, slow
@@ -253,7 +254,8 @@ def test_improbable_deadlock_has_a_witness(t: str, u: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.as_written
-def test_short_replications_are_the_same_in_both_engines() -> None:
+def test_short_replications_are_the_same_in_both_engines(monkeypatch) -> None:
+    monkeypatch.setattr(Estimation, "_use_controls", lambda _: None)  # Only one engine has them.
     model = parse(
         "place a = 2, b  timed t : a -> b ~ uniform(0, 2)  measure x = E(#b) at 1  measure y = E(#b) over 0.5..2"
     )
