@@ -19,7 +19,6 @@ from pathlib import Path
 
 import spn
 from tests.bench.bench_mechanisms import GOAL, measure_library
-from tests.bench.bench_storm import compare_line
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
@@ -123,8 +122,6 @@ def measure_other_tools():
         theirs, other = run_workload(ROOT, "storm", HERE / "nets/tandem.prism", "length")
         assert math.isclose(length, other, rel_tol=1e-4), (length, other)
         yield ["solve two long queues in series", tool, *format_cells([theirs, ours])]
-        for task, seconds, _ in compare_line():
-            yield [task, tool, *format_cells(seconds)]
     if find_spec("simpy"):
         rounds = [run_workload(ROOT, "server") for _ in range(3)]
         ours, theirs = map(statistics.median, zip(*rounds, strict=True))

@@ -132,6 +132,11 @@ LIGHT = {
         0.01,
     ),
     "time to failure": (f"{DISKS} measure x = E(time until #down >= 2)", None, 0.01),
+    "overflow": (  # The steps from n to n + 1 jobs take 2^(n + 2) - 2 on average.
+        f"{POISSON.format(0.5)} timed s : q -> ~ exp(mean = 1) servers 1  measure x = E(time until #q >= 9)",
+        sum(2 ** (n + 2) - 2 for n in range(9)),
+        0.03,
+    ),
     "second cause": (
         """place up = 2, down, calm = 1, alarm, fire
         timed fail : up -> down ~ exp(mean = 20000) servers inf

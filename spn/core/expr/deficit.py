@@ -69,9 +69,9 @@ def nonzero_condition(value: Node) -> Node:
     """
     match value:
         case Binary(op=BinaryOp.MUL, left=a, right=b) if _is_non_negative(a) or _is_non_negative(b):
-            return _combine(BinaryOp.AND, [nonzero_condition(a), nonzero_condition(b)])
+            return join_conditions(BinaryOp.AND, [nonzero_condition(a), nonzero_condition(b)])
         case Binary(op=BinaryOp.ADD, left=a, right=b) if _is_non_negative(value):
-            return _combine(BinaryOp.OR, [nonzero_condition(a), nonzero_condition(b)])
+            return join_conditions(BinaryOp.OR, [nonzero_condition(a), nonzero_condition(b)])
         case Binary(op=BinaryOp.DIV | BinaryOp.POW as op, left=a, right=b) if _is_non_negative(
             a
         ) and (op is BinaryOp.DIV or (constant(b) or 0) > 0):
@@ -82,13 +82,13 @@ def nonzero_condition(value: Node) -> Node:
             return x >= 1
         case Call(function=Function.MAX | Function.MIN as function, arguments=arguments):
             junction = BinaryOp.OR if function is Function.MAX else BinaryOp.AND
-            return _combine(junction, [nonzero_condition(x) for x in arguments])
+            return join_conditions(junction, [nonzero_condition(x) for x in arguments])
         case Call(function=Function.SQRT | Function.CEIL, arguments=(x,)):
             return nonzero_condition(x)
         case Conditional(test=test, then=a, otherwise=b) if deficit(test) is not None:
             cases = (test, a), (Unary(UnaryOp.NOT, test), b)
-            parts = [_combine(BinaryOp.AND, [c, nonzero_condition(x)]) for c, x in cases]
-            return _combine(BinaryOp.OR, parts)
+            parts = [join_conditions(BinaryOp.AND, [c, nonzero_condition(x)]) for c, x in cases]
+            return join_conditions(BinaryOp.OR, parts)
     return fold(value if deficit(value) is not None else value > 0)
 
 
@@ -114,7 +114,7 @@ def _is_non_negative(x: Node) -> bool:
     )
 
 
-def _combine(op: BinaryOp, conditions: list[Node]) -> Node:
+def join_conditions(op: BinaryOp, conditions: list[Node]) -> Node:
     """Join conditions with ``and`` or ``or``, leaving out constants."""
     decisive = op is BinaryOp.OR
     if any(bool(x.value) == decisive for x in conditions if isinstance(x, Number)):

@@ -228,3 +228,12 @@ def test_repair_after_the_target_is_not_reported_as_unfired():
     model = parse("""place up = 1, crashed  timed fail : up -> crashed ~ uniform(0, 2)
         timed reboot : crashed -> up ~ det(1)  measure x = E(time until #crashed == 1)""")
     assert not spn.simulate(model, seed=1).notes
+
+
+def test_rare_loss_is_controlled_on_the_way_to_it():
+    model = parse("""place door, q  timed arrive : -> door ~ exp(rate = 0.5)
+        immediate enter : door -> q priority 2 when #q < 8  immediate drop : door ->
+        timed serve : q -> ~ exp(mean = 1) servers 1  measure x = throughput(drop)""")
+    result = spn.simulate(model, seed=1, precision=0.03)
+    assert abs(result["x"] - 0.5 * 0.5**9 / (1 - 0.5**9)) <= 2 * result.measures["x"].error
+    assert get_gain(result) > 10

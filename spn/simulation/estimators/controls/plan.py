@@ -13,8 +13,18 @@ import numpy as np
 from spn.core.compiled import CompiledNet
 from spn.core.compiled.clocks import is_positive_constant
 from spn.core.compiled.controls import Controls, Source
-from spn.core.expr.nodes import COMPARISONS, LOGICAL, ONE, BinaryOp, Node, Tokens, call, constant
-from spn.core.grouping import group_pairs, index_items
+from spn.core.expr.nodes import (
+    COMPARISONS,
+    LOGICAL,
+    ONE,
+    BinaryOp,
+    Node,
+    Tokens,
+    call,
+    constant,
+    places_of,
+)
+from spn.core.grouping import group_pairs
 from spn.core.measure import (
     Average,
     Delay,
@@ -42,7 +52,11 @@ from spn.core.net.model import (
 from spn.core.net.names import get_array
 from spn.core.net.timers import find_timers
 from spn.simulation.engines.direct import find_clock_rate
-from spn.simulation.estimators.controls.hazards import describe_turn, find_triggers, tabulate_hazard
+from spn.simulation.estimators.controls.hazards import (
+    find_triggers,
+    list_approaches,
+    tabulate_hazard,
+)
 from spn.simulation.estimators.convergence.tails import has_light_square
 from spn.structural.bounds import bounds
 
@@ -75,18 +89,11 @@ def plan_controls(compiled: CompiledNet, measures: Sequence[Measure]) -> Control
     if not 0 < n_keys <= MAX_CONTROLS:
         return None
 
-    queues: Mapping[int, Sequence[Node]] = {}
+    weights: Mapping[int, Sequence[Node]] = {}
     triggers: Mapping[int, Node] = {}
     if len(net.transitions) <= MAX_SEARCHED:
-        count = min(MAX_WEIGHTS, MAX_CONTROLS // n_keys - 1)
-        queues = _find_queues(net, sources, count)
-        if any(map(_is_tail, list_atoms(measures))):
-            # A draw matters most for a tail while the queue is near its threshold, which a
-            # straight line cannot express. This doubles the gain for a 99th percentile.
-            queues = {
-                i: [*x[:1], *map(_take_root, x[:1]), *x[1:]][:count] for i, x in queues.items()
-            }
         triggers = _find_triggers(net, measures, sources, choices)
+        weights = _choose_weights(net, measures, sources, triggers, MAX_CONTROLS // n_keys - 1)
     slots: dict[Slot, int] = {}
 
     def locate(rank: int, key: Hashable) -> int:
@@ -95,7 +102,7 @@ def plan_controls(compiled: CompiledNet, measures: Sequence[Measure]) -> Control
     counters = set()
     for i, source in sources.items():
         key = keys[i]
-        terms = [(x, locate(WEIGHTED + k, key)) for k, x in enumerate(queues.get(i, ()))]
+        terms = [(x, locate(WEIGHTED + k, key)) for k, x in enumerate(weights.get(i, ()))]
         square = -1
         if source.inverse_mean and not source.count:
             square = locate(SQUARE, key)
@@ -120,16 +127,35 @@ def plan_controls(compiled: CompiledNet, measures: Sequence[Measure]) -> Control
     return Controls(sources, matrix[:, columns]) if columns else None
 
 
+def _choose_weights(
+    net: Net,
+    measures: Sequence[Measure],
+    sources: Mapping[int, Source],
+    triggers: Mapping[int, Node],
+    most: int,
+) -> dict[int, list[Node]]:
+    """Return at most so many weights for each source."""
+    approaches = list_approaches(net, triggers.values())
+    has_tail = any(map(_is_tail, list_atoms(measures)))
+    weights = {}
+    for i, queues in _find_queues(net, sources, MAX_WEIGHTS).items():
+        own = queues
+        if approaches and any(places_of(x) <= places_of(approaches[0]) for x in queues):
+            own = [*queues[:1], *approaches, *queues[1:]][: max(MAX_WEIGHTS, 1 + len(approaches))]
+        elif has_tail and queues:
+            # A draw matters most for a tail while the queue is near its threshold, which a
+            # straight line cannot express. This doubles the gain for a 99th percentile.
+            own = [queues[0], call("sqrt", queues[0]), *queues[1:]][:MAX_WEIGHTS]
+        weights[i] = own[:most]
+    return weights
+
+
 def _is_tail(atom: Node) -> bool:
     """Return whether an atom is a quantile, or the probability of passing a threshold."""
     if isinstance(atom, Delay):
         return atom.within is not None or atom.quantile is not None
     is_comparison = isinstance(atom, Average) and getattr(atom.value, "op", None) in INEQUALITIES
     return is_comparison or isinstance(atom, Quantile)
-
-
-def _take_root(tokens: Node) -> Node:
-    return call("sqrt", tokens)
 
 
 def _select_distinct(sources: Mapping[int, Source]) -> dict[int, Source]:
@@ -235,7 +261,7 @@ def _find_triggers(
     choices: Sequence[Mapping[int, float]],
 ) -> dict[int, Node]:
     """Return the conditions under which the sources cause an event that is measured."""
-    events: list[Node] = []
+    events: list[Node | Immediate] = []
     states: list[Node] = []
     for atom in list_atoms(measures):
         match atom.measure if isinstance(atom, Horizon) else atom:
@@ -245,10 +271,10 @@ def _find_triggers(
                 i = transition_index(net)[name]
                 t = net.transitions[i]
                 if isinstance(t, Immediate) and not any(i in branches for branches in choices):
-                    events.append(describe_turn(net, t))
+                    events.append(t)
             case Average(value=value) if getattr(value, "op", None) in COMPARISONS | LOGICAL:
                 states.append(value)
-        if len(index_items(events + states)) > MAX_EVENTS:
+        if len({*events, *states}) > MAX_EVENTS:
             return {}
     # The time in a state also varies with the length of each stay, so a table would gain little.
     entering = {i: x for i, x in find_triggers(net, states).items() if i in sources}
