@@ -84,7 +84,10 @@ def plan_controls(compiled: CompiledNet, measures: Sequence[Measure]) -> Control
     # Replicas share their controls if they cannot each have their own and one queue.
     is_pooled = 3 * len(sources) > MAX_CONTROLS
     names = {i: net.transitions[i].name for i in sources}
-    keys = {i: get_array(name) if is_pooled else name for i, name in names.items()}
+    keys: dict[int, Hashable] = {i: get_array(x) if is_pooled else x for i, x in names.items()}
+    for branches in choices:  # A total may only add up branches that have the same rivals.
+        rivals = tuple(keys[i] for i in branches)
+        keys |= {i: (keys[i], rivals) for i in branches}
     n_keys = len(set(keys.values()))
     if not 0 < n_keys <= MAX_CONTROLS:
         return None
