@@ -3,22 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from pkgutil import resolve_name
 from typing import Final
 
-from spn import solvers
+lazy from spn.solvers.base import Solver
 
 METHODS: Final[Mapping[str, str]] = {
-    "ctmc": "CTMCSolver",
-    "product-form": "ProductFormSolver",
-    "fork-join": "ForkJoinSolver",
-    "deterministic": "DeterministicSolver",
-    "mrp": "MRPSolver",
-    "simulate": "Simulation",
+    "ctmc": "spn.solvers.ctmc.solver:CTMCSolver",
+    "product-form": "spn.solvers.product_form.solver:ProductFormSolver",
+    "fork-join": "spn.solvers.fork_join.solver:ForkJoinSolver",
+    "deterministic": "spn.solvers.deterministic.solver:DeterministicSolver",
+    "mrp": "spn.solvers.mrp.solver:MRPSolver",
+    "simulate": "spn.solvers.simulation:Simulation",
 }
 AUTO: Final = "auto"
 
 
-def load_method(name: str) -> type[solvers.Solver]:
+def load_method(name: str) -> type[Solver]:
     """Import the solver of a method and return its class."""
-    solver_type: type[solvers.Solver] = getattr(solvers, METHODS[name])
+    solver_type: type[Solver] = resolve_name(METHODS[name])
     return solver_type

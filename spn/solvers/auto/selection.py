@@ -32,7 +32,6 @@ from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from spn import solvers
 from spn.core import budget
 from spn.core.errors import (
     MAX_REASONS,
@@ -81,6 +80,10 @@ from spn.structural.product_form_queues import serve_at_random
 from spn.structural.replicas.lumping import drop_hidden_order
 lazy from spn.solvers.auto.mixed import merge_results, with_exact
 lazy from spn.solvers.auto.state_limit import limit_chain_solver
+lazy from spn.solvers.deterministic.solver import DeterministicSolver
+lazy from spn.solvers.fork_join.solver import ForkJoinSolver
+lazy from spn.solvers.mrp.solver import MRPSolver
+lazy from spn.solvers.product_form.solver import ProductFormSolver
 
 # The sizes and shares below are judgements. With larger limits, more time is lost on attempts that
 # end in a simulation anyway. With smaller ones, nets that could be solved quickly are simulated.
@@ -523,13 +526,13 @@ def _list_chain_solvers(model: Model) -> Iterator[Solver]:
     delays has many phases. Product form and fork-join solve these without a state space.
     """
     if count_markings(model.net) > MANY_STATES:
-        yield solvers.ProductFormSolver()
+        yield ProductFormSolver()
     markov = CTMCSolver(max_states=AUTO_STATES)
     if _phase_combinations(model.net) <= MANY_STATES:
         yield markov
-        yield solvers.ForkJoinSolver()
+        yield ForkJoinSolver()
     else:
-        yield solvers.ForkJoinSolver()
+        yield ForkJoinSolver()
         yield markov
 
 
@@ -538,12 +541,12 @@ def _list_general_solvers(model: Model) -> Iterator[Solver]:
     from spn.solvers.fork_join.solver import has_contention
 
     # Howard's algorithm solves marked graphs with constant delays, such as pipelines.
-    howard = solvers.DeterministicSolver(algorithm="max-plus")
+    howard = DeterministicSolver(algorithm="max-plus")
     if len(model.net.transitions) > MANY_TRANSITIONS and not howard.check(model):
         yield howard  # it cannot fail, and is faster than the checks of the other methods
         return
-    yield solvers.ProductFormSolver()
-    fork_join = solvers.ForkJoinSolver()
+    yield ProductFormSolver()
+    fork_join = ForkJoinSolver()
     # Where tokens queue, Howard's algorithm is exact in fractions, while fork-join needs a quadrature.
     both_apply = not howard.check(model) and not fork_join.check(model)
     if both_apply and has_contention(model.net):
@@ -553,13 +556,13 @@ def _list_general_solvers(model: Model) -> Iterator[Solver]:
     size = max(1, len(model.net.places) + len(model.net.transitions))
     max_states = max(MIN_SCHEDULE, min(AUTO_SCHEDULE, AUTO_SCHEDULE_WORK // size))
     if not _has_many_clocks(model.net):
-        yield solvers.DeterministicSolver(algorithm="schedule", max_states=max_states)
+        yield DeterministicSolver(algorithm="schedule", max_states=max_states)
     if size * len(model.net.transitions) > AUTO_REGENERATIVE_WORK:
         return  # not even one marking per transition is affordable
-    yield solvers.MRPSolver(
+    yield MRPSolver(
         algorithm="one-clock", max_states=min(AUTO_REGENERATIVE, AUTO_REGENERATIVE_WORK // size)
     )
-    yield solvers.MRPSolver(algorithm="semi-markov", max_states=AUTO_SEMI_MARKOV)
+    yield MRPSolver(algorithm="semi-markov", max_states=AUTO_SEMI_MARKOV)
 
 
 def _has_many_clocks(net: Net) -> bool:
