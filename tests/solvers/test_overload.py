@@ -193,7 +193,7 @@ def test_overload_is_reported_early_and_does_not_hold_up_the_next_queue():
         timed leave : next -> ~ exp(rate = 1.25) servers 1"""
     )
     reports = []
-    result = spn.simulate(model, seed=1, n_jobs=1, progress=reports.append)
+    result = spn.simulate(model, seed=1, n_jobs=1, precision=0.002, progress=reports.append)
     check_overload(result)
     downstream = result.measures["downstream"]
     assert abs(downstream.value - 4) <= 2 * downstream.error <= 0.02 * downstream.value
