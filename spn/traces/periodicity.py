@@ -75,4 +75,5 @@ def _regular_spacing(positions: Ints, length: int) -> int:
 def _idle_before(trace: Trace, records: Ints) -> Ints:
     start = trace.start_ns[records]
     latest_end = np.maximum.accumulate(start + trace.duration_ns[records])
-    return np.asarray(np.maximum(start - np.append(start[:1], latest_end[:-1]), 0))
+    previous_end: Ints = np.append(start[:1], latest_end[:-1])
+    return (start - previous_end).clip(0)

@@ -74,18 +74,10 @@ def expected_maximum(distributions: Sequence[tuple[Distribution, int]]) -> tuple
     def beyond(t: Floats) -> Floats:
         """P(the largest exceeds t)."""
         with np.errstate(divide="ignore"):
-            return np.asarray(
-                -np.expm1(
-                    (
-                        counts
-                        * np.log1p(
-                            -np.array(
-                                [distribution.survival(t) for distribution, _ in distributions]
-                            )
-                        )
-                    ).sum(axis=0)
-                )
-            )
+            survivals = np.array([distribution.survival(t) for distribution, _ in distributions])
+            logs: Floats = counts * np.log1p(-survivals)
+        none_exceeds = logs.sum(axis=0)
+        return np.asarray(-np.expm1(none_exceeds))
 
     return mean_of(
         beyond, breakpoints([distribution for distribution, _ in distributions]), lower_bound

@@ -230,7 +230,8 @@ def count_as_work(step: MeasuredStep, transfers: Sequence[Transfer]) -> Measured
     positions = np.maximum.accumulate([t.finished for t in ordered])
 
     def shift(times: ArrayLike) -> Floats:
-        return np.asarray(times + delays[np.searchsorted(positions, times, side="right")])
+        passed = np.searchsorted(positions, times, side="right")
+        return np.asarray(times + delays[passed])
 
     return replace(
         step,

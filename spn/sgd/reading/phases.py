@@ -211,4 +211,6 @@ def find_backward_starts(
     pass_ends = timeline.end[gradients].max(axis=1, initial=begin)
     following = np.searchsorted(candidates, np.append(begin, pass_ends[:-1]))
     first_gradients = timeline.start[gradients].min(axis=1, initial=end)
-    return np.asarray(np.minimum(np.append(candidates, end)[following], first_gradients))
+    next_start = np.append(candidates, end)[following]
+    earliest = np.minimum(next_start, first_gradients)
+    return np.asarray(earliest)

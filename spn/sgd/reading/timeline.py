@@ -309,7 +309,8 @@ def _find_blocking(
         # The work that follows a push belongs to the next step, which is usually not traced
         # (tf1_variants/mobilenet-every-second-step). The end of the step stands in for it.
         step_ends = trace.mark_start_ns + trace.mark_duration_ns
-        resumed = np.minimum(resumed, step_ends[trace.step[causes]])
+        own_ends = step_ends[trace.step[causes]]
+        resumed = np.minimum(resumed, own_ends)
 
     is_blocking = end - began > MIN_BLOCKED_NS
     # If work resumes much later than its release, it was waiting for something else. After a long

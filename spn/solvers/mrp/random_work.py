@@ -116,7 +116,8 @@ def exponential_and_integral(moves: Floats, ending: Floats, works: Floats) -> tu
     np.fill_diagonal(rates, 0.0)
     out = rates.sum(axis=1)
     rate = float(out.max()) or 1.0
-    doublings = np.maximum(0, np.ceil(np.log2(np.maximum(rate * works, 1e-300)))).astype(np.int64)
+    jumps = np.maximum(rate * works, 1.0)
+    doublings = np.ceil(np.log2(jumps)).astype(np.int64)
     x = rate * works / 2.0**doublings
     jump = rates / rate
     jump[np.diag_indices(n + 1)] = 1.0 - out / rate
