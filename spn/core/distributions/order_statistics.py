@@ -76,8 +76,8 @@ def expected_maximum(distributions: Sequence[tuple[Distribution, int]]) -> tuple
         with np.errstate(divide="ignore"):
             survivals = np.array([distribution.survival(t) for distribution, _ in distributions])
             logs: Floats = counts * np.log1p(-survivals)
-        none_exceeds = logs.sum(axis=0)
-        return np.asarray(-np.expm1(none_exceeds))
+        log_cdf = logs.sum(axis=0)
+        return np.asarray(-np.expm1(log_cdf))
 
     return mean_of(
         beyond, breakpoints([distribution for distribution, _ in distributions]), lower_bound

@@ -15,6 +15,7 @@ from spn.core.immutable import immutable
 from spn.core.net.model import Marking
 from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.activity import Activity
+from spn.simulation.estimators.convergence.facts import RULE_OF_THREE
 from spn.simulation.estimators.intervals import Function, Interval, averages, interval
 from spn.simulation.record import FinalState
 
@@ -26,7 +27,6 @@ CONSTANT_TOLERANCE = 1e-12  # relative difference attributed to rounding
 # Control variates are used if they reduce a half-width at least to this share. A smaller gain may
 # be chance, and always taking the narrower of two intervals would lower the coverage.
 MAX_CONTROLLED_SHARE = 0.85
-MISSED = 3.0  # unusual observations that a sample may lack, by the rule of three
 
 
 @immutable(kw_only=True)
@@ -140,7 +140,9 @@ class Sample:
         size = max(abs(plain.value), plain.magnitude)
         if 0.5 < size < 1 and all(function(x) <= 1 for x in self._list_rates()):
             size = 1 - size  # The exceptions are the events.
-        return MISSED * max(math.sqrt(variance / observations), variance / size if size else 0.0)
+        return RULE_OF_THREE * max(
+            math.sqrt(variance / observations), variance / size if size else 0.0
+        )
 
     def _list_rates(self) -> Iterator[Floats]:
         return (row[1:] / row[0] for row in self.rows if row[0] > 0)

@@ -1,166 +1,18 @@
-"""The markings in which a firing causes or approaches a measured event, and tables of hazards.
-
-For ``time until #down >= 2``, a failure is fatal while ``#down + 1 >= 2``. Any such condition gives
-a valid control, so a poor guess costs only time.
-"""
+"""Tables of the cumulative hazard of a delay, which the kernel interpolates."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
-from itertools import chain, islice
 
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.compiled.dependency import all_token_changes
-from spn.core.compiled.program import Programs
 from spn.core.distributions.base import Distribution
-from spn.core.expr.deficit import deficit, join_conditions
-from spn.core.expr.evaluate import evaluate, fold
-from spn.core.expr.linear import linear_form
-from spn.core.expr.nodes import (
-    COMPARISONS,
-    LOGICAL,
-    ONE,
-    Binary,
-    BinaryOp,
-    Node,
-    Number,
-    Tokens,
-    Unary,
-    UnaryOp,
-    balanced_tree,
-    call,
-    children,
-    constant,
-    exact,
-    places_of,
-    rebuild_expression,
-    walk,
-)
-from spn.core.grouping import group_pairs, index_items
-from spn.core.net.enabling import enabling_condition
-from spn.core.net.model import INPUT, Immediate, Net, Timed, find_arc_places
 from spn.kernels import HazardGrid
 
-# The kernel evaluates each condition whenever one of its places changes, so there must be few.
-MAX_NODES = 200  # of all conditions together
-MAX_TRIGGERS = 64
-DISTANCES = (1, 3, 9, 27)
-MAX_IMMEDIATES = 2  # between a timed firing and the event
 # Cells are not used if their polynomial misses the hazard by more than this share of its increase.
 # That excludes atoms and kinks, and keeps the mean of a control far below any sampling error.
 CELL_TOLERANCE = 3e-5
-
-type Changes = Mapping[str, int]
-
-
-def _describe_turn(net: Net, t: Immediate) -> Node:
-    """Return the condition that an immediate transition is enabled, and no stronger rival is."""
-    inputs = find_arc_places(t, INPUT)
-    rivals = (
-        Unary(UnaryOp.NOT, enabling_condition(other, net))
-        for other in net.transitions
-        if isinstance(other, Immediate)
-        and other.priority > t.priority
-        and not set(inputs).isdisjoint(find_arc_places(other, INPUT))
-    )
-    return balanced_tree(BinaryOp.AND, [enabling_condition(t, net), *rivals])
-
-
-def find_triggers(net: Net, events: Iterable[Node | Immediate]) -> dict[int, Node]:
-    """Return for timed transitions the condition under which their firing causes any of the events.
-
-    An event is that a condition comes to hold, or that an immediate transition fires.
-    """
-    pairs = chain.from_iterable(
-        _list_triggers(net, _describe_turn(net, x), (x,))
-        if isinstance(x, Immediate)
-        else _list_triggers(net, x, ())
-        for x in events
-    )
-    found = list(islice(pairs, MAX_TRIGGERS + 1))
-    triggers = {
-        t: balanced_tree(BinaryOp.OR, list(dict.fromkeys(conditions)))
-        for t, conditions in group_pairs(found).items()
-    }
-    size = sum(1 for condition in set(triggers.values()) for _ in walk(condition))
-    if len(found) > MAX_TRIGGERS or size > MAX_NODES:
-        return {}
-    # A condition looks one firing ahead, perhaps to a marking that cannot occur.
-    programs = Programs(index_items(p.name for p in net.places))
-    return {t: x for t, x in triggers.items() if programs.is_defined(programs.add(x))}
-
-
-def _list_triggers(net: Net, event: Node, later: Sequence[Immediate]) -> Iterator[tuple[int, Node]]:
-    """Yield the triggers of a condition, under which the `later` transitions cause an event."""
-    places = places_of(event)
-    # These transitions and their rivals consume the token that a trigger brings, and cannot bring it.
-    contested = {place for t in later for place in find_arc_places(t, INPUT)}
-    if next(islice(walk(event), MAX_NODES, None), None) is not None:
-        return
-    for i, (t, changes) in enumerate(zip(net.transitions, all_token_changes(net), strict=True)):
-        own = {place: k for place, k in changes.items() if k is not None and place in places}
-        if not (own and _can_become(event, own, truth=True)):
-            continue
-        if isinstance(t, Timed):
-            yield i, _look_ahead(event, own)
-        elif len(later) < MAX_IMMEDIATES and contested.isdisjoint(find_arc_places(t, INPUT)):
-            earlier = Binary(BinaryOp.AND, _describe_turn(net, t), _look_ahead(event, own))
-            yield from _list_triggers(net, earlier, (t, *later))
-
-
-def _find_change(comparison: Node, changes: Changes) -> float | None:
-    """Return the change of the left side minus the right side of a linear comparison, or None."""
-    if not (isinstance(comparison, Binary) and comparison.op in COMPARISONS):
-        return None
-    form = linear_form(Binary(BinaryOp.SUB, comparison.left, comparison.right))
-    return float(sum(form[0].get(place, 0) * k for place, k in changes.items())) if form else None
-
-
-def _can_become(condition: Node, changes: Changes, *, truth: bool) -> bool:
-    """Return False if a firing evidently cannot give a condition this truth value."""
-    if isinstance(condition, Unary) and condition.op is UnaryOp.NOT:
-        return _can_become(condition.operand, changes, truth=not truth)
-    if isinstance(condition, Binary) and condition.op in LOGICAL:
-        return any(_can_become(part, changes, truth=truth) for part in children(condition))
-    if isinstance(condition, Binary) and (change := _find_change(condition, changes)) is not None:
-        if change == 0 or condition.op in (BinaryOp.EQ, BinaryOp.NE):
-            return change != 0
-        return ((change > 0) == (condition.op in (BinaryOp.GT, BinaryOp.GE))) == truth
-    return not places_of(condition).isdisjoint(changes)
-
-
-def _look_ahead(node: Node, changes: Changes) -> Node:
-    """Return the value of an expression after a firing, in terms of the marking before it."""
-    if isinstance(node, Tokens):
-        return node + changes[node.place] if node.place in changes else node
-    if isinstance(node, Binary) and (change := _find_change(node, changes)) is not None:
-        # In this form, the failures of all the disks in a sum share one condition.
-        limit = fold(node.right - Number(exact(change)))
-        is_certain = (
-            isinstance(node.left, Tokens) and node.op is BinaryOp.GE and constant(limit) == 0
-        )
-        return ONE if is_certain else Binary(node.op, node.left, limit)
-    later = rebuild_expression(node, lambda child: _look_ahead(child, changes))
-    if isinstance(later, Binary) and later.op in LOGICAL:
-        return join_conditions(later.op, [later.left, later.right])
-    return fold(later)
-
-
-def list_approaches(net: Net, triggers: Iterable[Node]) -> list[Node]:
-    """Return weights that rise as the marking comes within 1, 3, 9 or 27 tokens of a trigger.
-
-    An overflow is reached in many steps, so the last alone explains little of its noise. With these
-    weights, a rare loss needs about 20 times fewer firings.
-    """
-    conditions = list(dict.fromkeys(triggers))
-    distance = deficit(balanced_tree(BinaryOp.OR, conditions)) if conditions else None
-    if distance is None:
-        return []
-    at_start = evaluate(distance, {place.name: place.initial for place in net.places})
-    return [call("max", k - distance, 0) for k in DISTANCES if k <= at_start > 1]
 
 
 @lru_cache(maxsize=64)

@@ -52,11 +52,8 @@ from spn.core.net.model import (
 from spn.core.net.names import get_array
 from spn.core.net.timers import find_timers
 from spn.simulation.engines.direct import find_clock_rate
-from spn.simulation.estimators.controls.hazards import (
-    find_triggers,
-    list_approaches,
-    tabulate_hazard,
-)
+from spn.simulation.estimators.controls.hazards import tabulate_hazard
+from spn.simulation.estimators.controls.triggers import find_triggers, list_approaches
 from spn.simulation.estimators.convergence.tails import has_light_square
 from spn.structural.bounds import bounds
 
