@@ -150,7 +150,7 @@ def allow(work: float) -> Iterator[None]:
     except _AllowanceError as error:
         if error.args[0] is not allowance:
             raise
-        raise make_error(WorkLimitError, "E0602", "the computation takes too much work") from None
+        raise work_limit_error() from None
     finally:
         _allowances.reset(token)
 
@@ -260,6 +260,11 @@ def resume(seconds_left: float, seconds_granted: float) -> AbstractContextManage
 def suspended() -> AbstractContextManager[None]:
     """Lift the deadline for a block that keeps time itself and returns partial results."""
     return _until(math.inf, math.inf)
+
+
+def work_limit_error() -> SpnError:
+    """Build the error that reports an exhausted allowance."""
+    return make_error(WorkLimitError, "E0602", "the computation takes too much work")
 
 
 def time_limit_error() -> SpnError:

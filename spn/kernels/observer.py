@@ -35,9 +35,13 @@ class Observer:
         self.tables = tables
         self.arena = Arena()
         self.context = new_context(self.arena, address(tables.net))
-        for place in range(len(marking)):
-            self.context.marking[place] = marking[place]
+        self.set_counts(enumerate(marking))
         self.rules = rules
+
+    def set_counts(self, counts: Any) -> None:
+        """Change the marking, given pairs of a place and its number of tokens."""
+        for place, n_tokens in counts:
+            self.context.marking[cast(Index, place)] = n_tokens
 
     def follow(self, log: bytes) -> None:
         """Process the ``Firing`` records that follow those of the previous call."""

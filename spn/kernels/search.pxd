@@ -1,6 +1,6 @@
 # The state of a breadth-first search over packed markings.
 
-from libc.stdint cimport int64_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint64_t
 from spn.kernels.common cimport Index, Status
 from spn.kernels.tables cimport Choice, Context, Net, Network
 
@@ -54,6 +54,23 @@ cdef struct Cascade:  # the vanishing markings that follow one firing
     Index n_nodes, n_arcs
     int64_t generation  # slots of earlier generations are free
 
+cdef struct Cap:
+    int place
+    int64_t tokens  # this count means "this many or more"
+    int64_t least  # that the current firing can leave
+
+cdef struct Abstraction:
+    bint is_active
+    Cap* caps
+    int* open_caps  # those of the places whose count the current firing leaves open
+    int* classes  # each as the number of its blocks, their size, 1 for a ring, and their places
+    Index n_caps, n_classes, n_blocks
+    int64_t* sorted
+    int64_t* moved
+    # For each arc or successor, and each block, the position that it had before sorting.
+    uint8_t* orders
+    uint8_t* successor_orders
+
 cdef struct SearchProgress:
     int64_t states
     int64_t expanded  # -1 before the initial marking
@@ -72,6 +89,7 @@ cdef struct Search:
     Choice* choices
     Network network
     Cascade cascade
+    Abstraction abstraction
 
     Index width  # words per marking
     Field* fields

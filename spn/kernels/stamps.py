@@ -3,6 +3,10 @@
 :mod:`spn.routes.gradients.stamps` explains stamps, and decides which arcs pass them on. Here each
 token of a carrier place is the frozenset of its stamps. Tokens that have the same stamps usually
 share one set, so most firings only move a reference.
+
+These are the only rules for stamps. :mod:`spn.routes.gradients.moves` runs them on single firings to
+prove limits on staleness. It knows only one stamp, and an *oracle* answers for all other tokens.
+A rule may therefore examine tokens only through ``remove_blanks`` and ``is_same``.
 """
 
 from typing import Any
@@ -64,6 +68,12 @@ class TokenQueue:
                 self.append(other.items[position])
 
     @cfunc
+    def keep(self, is_wanted: Any) -> void:
+        """Remove the tokens that fail a test."""
+        self.items = list(filter(is_wanted, self.items[: self.size]))
+        self.size = len(self.items)
+
+    @cfunc
     def merge(self) -> Any:
         """Return the stamps of all tokens, and reuse the set of the first if it has them all."""
         if self.size == 0:
@@ -118,12 +128,18 @@ class Tally:
 class Read:
     """The stamp of an unfinished gradient. ``start`` is the number of firings before its read."""
 
-    start: int64_t
+    start = declare(int64_t, visibility="readonly")
     instant: Instant  # of the read; that of a timed one is set only if the observer keeps records
-    worker: Index
+    worker = declare(Index, visibility="readonly")
     tally: Tally | None  # None if it is only a copy of the parameters
     applied_at: int64_t  # the number of the firing that last applied it
-    applied_to: tuple[Any, ...]  # the Parameters that have applied it; (None,) if it is only a copy
+    # The Parameters that have applied it; (None,) if it is only a copy.
+    applied_to = declare(tuple, visibility="readonly")
+
+    def __init__(self, start: int64_t, worker: Index) -> None:
+        self.start = start
+        self.worker = worker
+        self.applied_to = ()
 
 
 @final
@@ -131,8 +147,12 @@ class Read:
 class Gradient:
     """The stamp of a finished gradient, which is meant for some parameters."""
 
-    read: Read
-    parameters: Parameters
+    read = declare(Read, visibility="readonly")
+    parameters = declare(Parameters, visibility="readonly")
+
+    def __init__(self, read: Read, parameters: Parameters) -> None:
+        self.read = read
+        self.parameters = parameters
 
 
 @final
@@ -153,7 +173,7 @@ class Carrier:
     parameters: Parameters
     worker: Index
     choose: Any
-    departures: Any
+    departures = declare(object, visibility="public")
     tally = declare(Tally, visibility="public")  # if set, each new token starts a gradient
 
     def __init__(
@@ -163,14 +183,21 @@ class Carrier:
         parameters: Any,
         worker: Index,
         choose: Any,
-        departures: Any,
     ) -> None:
         self.index = index
         self.tokens = TokenQueue(n_tokens)
         self.parameters = parameters
         self.worker = worker
         self.choose = choose
-        self.departures = departures
+
+    def get_tokens(self) -> list[Any]:
+        """Return the stamps of each token."""
+        return self.tokens.items[: self.tokens.size]
+
+    def set_tokens(self, tokens: Any) -> None:
+        """Replace all tokens by a list of others."""
+        self.tokens.items = tokens
+        self.tokens.size = len(tokens)
 
 
 @final
@@ -241,10 +268,11 @@ class StampObserver(Observer):
     carriers: list[Carrier]
     splits_batches: bint
     taken: TokenQueue  # the tokens with stamps that the current firing has taken
-    dropped: Any  # the first token with stamps that its inputs have discarded
+    dropped: TokenQueue  # those that its inputs have discarded
     has_taken: bint  # whether it has emptied an input, perhaps of tokens without stamps
     records = declare(list, visibility="public")
     origins = declare(dict, visibility="public")
+    oracle = declare(object, visibility="public")
     counts: list[int]  # of the applied gradients, by staleness
 
     def __init__(
@@ -254,6 +282,7 @@ class StampObserver(Observer):
         self.carriers = carriers
         self.splits_batches = splits_batches
         self.taken = TokenQueue(0)
+        self.dropped = TokenQueue(0)
         self.counts = []
 
     def get_counts(self) -> list[int]:
@@ -322,7 +351,7 @@ class StampObserver(Observer):
                 moved.size = 0
             if not move.passes_stamps:
                 self.put_tokens(move.place, NO_STAMPS, count)
-            elif may_split and count > 1 and count == self.taken.size:
+            elif may_split and count > 1 and count == self.count_taken():
                 for token in self.taken.items[:count]:
                     self.put_tokens(move.place, token, 1)
             else:
@@ -387,7 +416,7 @@ class StampObserver(Observer):
         move: Move
         moved: TokenQueue
         self.has_taken = False
-        self.dropped = NO_STAMPS
+        self.dropped.size = 0
         # The places without a choice come first, because their stamps guide the other choices.
         for move in rule.inputs:
             if move.place.tokens.size == self.count_tokens(move, ArcType.INPUT, firing):
@@ -410,18 +439,41 @@ class StampObserver(Observer):
             move.place.tokens.size = 0
         # A quorum acts on the members that it tests. For a firing that moves a gradient of its
         # own, a test is only a condition.
-        if self.taken.size == 0 and self.dropped is NO_STAMPS:
+        if len(rule.tests) > 0 and self.find_own_token() is NO_STAMPS:
             for move in rule.tests:
                 self.taken.add_stamped(move.place.tokens)
 
     @cfunc
     def take_token(self, move: Move, token: Any) -> void:
         """Collect the stamps of a token that an input arc has removed, unless it discards them."""
-        if not move.passes_stamps:
-            if self.dropped is NO_STAMPS:
-                self.dropped = token
-        elif token is not NO_STAMPS:
-            self.taken.append(token)
+        if token is not NO_STAMPS:
+            (self.taken if move.passes_stamps else self.dropped).append(token)
+
+    @cfunc
+    def remove_blanks(self) -> void:
+        """Let the oracle say which of the collected tokens have no stamps after all."""
+        if self.oracle is not None:
+            self.taken.keep(self.oracle.has_stamps)
+            self.dropped.keep(self.oracle.has_stamps)
+
+    @cfunc
+    def count_taken(self) -> Index:
+        """Return the number of tokens with stamps that the firing passes on."""
+        self.remove_blanks()
+        return self.taken.size
+
+    @cfunc
+    def find_own_token(self) -> Any:
+        """Return the first stamps that the firing passes on, or else that it discards."""
+        self.remove_blanks()
+        if self.taken.size > 0:
+            return self.taken.items[0]
+        return self.dropped.items[0] if self.dropped.size > 0 else NO_STAMPS
+
+    @cfunc
+    def is_same(self, token: Any, own: Any) -> bint:
+        """Return whether two tokens have got their stamps together, or both have none."""
+        return token is own if self.oracle is None else self.oracle.is_same(token, own)
 
     @cfunc
     def choose_token(self, rule: Rule, move: Move, count: Index, firing: pointer[Firing]) -> Index:
@@ -438,13 +490,13 @@ class StampObserver(Observer):
                     items[leaving], items[last] = items[last], items[leaving]
                     break
             return last
-        own = self.taken.items[0] if self.taken.size > 0 else self.dropped
+        own = self.find_own_token() if count == 1 else NO_STAMPS
         if (self.has_taken or own is not NO_STAMPS) and count == 1:
             # A place such as `n_waiting` counts the gradients that wait in other places. The firing
             # must remove the token of its own gradient, and not that of the oldest. A gradient that
             # began in the initial marking has no stamp, and nor has its token there.
             for position in range(tokens.size):
-                if tokens.items[position] is own:
+                if self.is_same(tokens.items[position], own):
                     return position
         if rule.has_many_servers:
             return min(firing.rank * count, tokens.size - 1)

@@ -20,8 +20,8 @@ from cython import (
     void,
 )
 from cython.cimports.libc.math import NAN, fabs
-from cython.cimports.libc.stdint import int64_t, uint64_t
-from cython.cimports.libc.string import memset
+from cython.cimports.libc.stdint import int64_t, uint8_t, uint64_t
+from cython.cimports.libc.string import memcpy, memset
 from cython.cimports.spn.kernels.common import (
     TIME_SLICE,
     ByteVector,
@@ -49,6 +49,7 @@ from cython.cimports.spn.kernels.search import (
 )
 from cython.cimports.spn.kernels.tables import Choice, Context, Reward, RewardType
 
+from spn.kernels.abstraction import load_abstraction
 from spn.kernels.cascades import cascade_marking, fire_copy, follow_cascade
 from spn.kernels.expressions import evaluate
 from spn.kernels.firing import running_clocks
@@ -110,6 +111,10 @@ class Explorer:
                 pointer[CascadeSlot], arena.allocate(CASCADE_SLOTS, sizeof(CascadeSlot))
             )
             cascade.order = cast(p_int, arena.allocate(MAX_CASCADE, sizeof(cython.int)))
+
+    def merge_markings(self, caps: Any, classes: Any, are_rings: Any) -> None:
+        """Cap counts and sort blocks in a search for the full graph, before its fields are set."""
+        load_abstraction(self.arena, address(self.search), caps, classes, are_rings)
 
     def set_fields(self, table: Int64Matrix, width: Index, guarded: bint) -> None:
         """Set the layout of packed markings; see :class:`spn.statespace.packing.Fields`."""
@@ -234,6 +239,10 @@ def bind_arrays(search: pointer[Search], arrays: Any) -> void:
     )
     search.successor_markings = cast(pointer[uint64_t], array_data(arrays["successor_markings"], 8))
     search.max_successors = len(arrays["successors"])
+    if search.abstraction.is_active:
+        search.abstraction.orders = cast(pointer[uint8_t], array_data(arrays["orders"], 1))
+        orders = array_data(arrays["successor_orders"], 1)
+        search.abstraction.successor_orders = cast(pointer[uint8_t], orders)
 
 
 @cfunc
@@ -285,6 +294,10 @@ def add_row(search: pointer[Search], begin: Index, end: Index) -> void:
         length += 1
     if search.eliminate:
         length = merge_row(targets, weights, length)
+    n_blocks = search.abstraction.n_blocks
+    if n_blocks > 0:
+        orders = search.abstraction.successor_orders + begin * n_blocks
+        memcpy(search.abstraction.orders + first * n_blocks, orders, length * n_blocks)
     if source >= 0:
         search.row_lengths[source] = length
     search.progress.arcs += length

@@ -10,6 +10,7 @@ from cython.cimports.libc.stdint import uint64_t
 from cython.cimports.spn.kernels.common import MAX_TOKENS, Index
 from cython.cimports.spn.kernels.search import PackedTransition, Search
 
+from spn.kernels.abstraction import add_merged_firing
 from spn.kernels.cascades import fire_copy, follow_cascade
 from spn.kernels.expressions import evaluate_quantity
 from spn.kernels.firing import enabled_immediates, running_clocks
@@ -37,6 +38,7 @@ def pack_transition(search: pointer[Search], t: Index) -> void:
     packed.fireable = (
         0.0 < packed.rate < 1e280  # stays finite when multiplied by a number of clocks
         and transition.group < 0
+        and not search.abstraction.is_active
         and not transition.variable_effect
         and not (search.eliminate and transition.enables_immediate)
     )
@@ -179,6 +181,8 @@ def add_firing(search: pointer[Search], words: pointer[uint64_t], t: Index, weig
     """Append the successors of firing ``t``, following vanishing markings if requested."""
     transition = search.net.transitions + t
     marking = search.current.marking
+    if search.abstraction.is_active:
+        return add_merged_firing(search, t, weight)
     if search.eliminate and transition.enables_immediate:
         return fire_copy(search, marking, t) and follow_cascade(search, t, weight, True)
     if transition.variable_effect:

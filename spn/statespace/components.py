@@ -55,6 +55,33 @@ def reaching(sources: Ints, targets: Ints, goal: Flags, through: Flags) -> Flags
     return goal | (seen & through)
 
 
+def find_path(sources: Ints, targets: Ints, start: int, goal: Flags) -> Ints | None:
+    """Return the arcs of a shortest path to a goal, or None. The arcs are sorted by their sources."""
+    queue = np.full(len(goal), start, np.int32)
+    seen = np.zeros(len(goal), np.uint8)
+    seen[start] = True
+    indptr = compute_indptr(sources, len(goal))
+    count, _ = kernels.breadth_first(
+        indptr, np.ascontiguousarray(targets, np.int32), queue, 1, seen
+    )
+    reached = queue[:count]
+    ends = reached[goal[reached]]
+    if not len(ends):
+        return None
+    # The search has found each vertex by the arc from the predecessor that it had found first.
+    ranks = np.full(len(goal), count, np.int64)
+    ranks[reached] = np.arange(count)
+    keys = ranks[sources] * len(sources) + np.arange(len(sources))
+    first_keys = np.full(len(goal), np.iinfo(np.int64).max)
+    np.minimum.at(first_keys, targets, keys)
+    path = []
+    vertex = ends[0]
+    while vertex != start:
+        path.append(first_keys[vertex] % len(sources))
+        vertex = sources[path[-1]]
+    return np.array(path[::-1], np.int64)
+
+
 def closed(count: int, label: Ints, sources: Ints, targets: Ints) -> list[bool]:
     """Return, for each component, whether it is terminal (has no outgoing arc)."""
     leaving = label[sources] != label[targets]

@@ -54,11 +54,12 @@ def explore_graph(net: Net, limits: Limits) -> Graph:
 
 
 def graph_of(search: Search) -> Graph:
-    """Return the graph of a finished search that has kept its vanishing markings."""
+    """Return the graph of a search that keeps vanishing markings. If that is unfinished, so is this."""
     arrays = search.arrays
     states = search.count
     arcs = search.arcs
     lengths = arrays["row_lengths"][:states]
+    lengths[search.kernel.progress()["expanded"] :] = 0
     immediate = np.array([not isinstance(t, Timed) for t in search.net.transitions], dtype=bool)
     vanishing = lengths > 0
     first_arcs = search.indptr()[:-1][vanishing]

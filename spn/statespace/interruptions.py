@@ -18,8 +18,7 @@ def find_shortages(net: Net, graph: Graph, t: Timed) -> Flags:
     columns = [place_index(net)[place] for place in inputs]
     needed = list(inputs.values())
     budget.spend(10 + len(graph.vanishing) // 100)
-    blocks = graph.markings.blocks()
-    return np.concatenate([(rows[:, columns] < needed).any(axis=1) for _, rows in blocks])
+    return np.asarray((graph.markings.columns(columns) < needed).any(axis=1))
 
 
 def find_survivals(net: Net, graph: Graph, t: Timed, running: Flags) -> Flags:

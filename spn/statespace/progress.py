@@ -1,7 +1,8 @@
 """Whether training can continue, decided on markings.
 
 A *goal* is a set of transitions of which one must be able to fire again without a fault: the steps,
-or the updates. :mod:`spn.proofs.progress` proves the same from invariants.
+or the updates. :mod:`spn.statespace.fair_cycles` shows whether that holds for any delays, and
+:mod:`spn.proofs.progress` proves it from invariants.
 """
 
 from __future__ import annotations
@@ -37,7 +38,6 @@ from spn.core.net.model import (
     timed_transitions,
 )
 from spn.statespace.components import closed, strong_components
-from spn.statespace.interruptions import find_shortages
 from spn.statespace.space import Graph
 
 PROGRESS = ("progress", "survives")
@@ -110,11 +110,13 @@ def add_stops(net: Net, workers: int) -> Net:
 # --- on the graph
 
 
-def _select_arcs(net: Net, graph: Graph, names: Collection[str]) -> Flags:
+def select_arcs(net: Net, graph: Graph, names: Collection[str]) -> Flags:
+    """Mark the arcs of some transitions."""
     return np.isin(graph.transition, [i for i, t in enumerate(net.transitions) if t.name in names])
 
 
-def _find_components(graph: Graph, arcs: Flags) -> tuple[int, Ints]:
+def find_components(graph: Graph, arcs: Flags) -> tuple[int, Ints]:
+    """Return the number of strong components under some arcs, and the label of each state."""
     budget.spend(100 + len(arcs) // 20)
     indptr = np.searchsorted(graph.source[arcs], np.arange(len(graph.vanishing) + 1))
     return strong_components(indptr, graph.target[arcs])
@@ -125,69 +127,15 @@ def find_stalls(net: Net, graph: Graph) -> dict[str, Flags]:
 
     If a state cannot reach the goal, it reaches one of these, which shows who waits for whom.
     """
-    arcs = ~_select_arcs(net, graph, net.roles.fault)
-    count, label = _find_components(graph, arcs)
+    arcs = ~select_arcs(net, graph, net.roles.fault)
+    count, label = find_components(graph, arcs)
     is_terminal = closed(count, label, graph.source[arcs], graph.target[arcs])
     stalls = {}
     for noun, goal in list_goals(net.roles).items():
         is_stalled = np.array(is_terminal)
-        is_stalled[label[graph.source[_select_arcs(net, graph, goal)]]] = False
+        is_stalled[label[graph.source[select_arcs(net, graph, goal)]]] = False
         stalls[noun] = is_stalled[label]
     return stalls
-
-
-def find_fair_cycle(net: Net, graph: Graph, goal: Collection[str]) -> list[Transition]:
-    """Return transitions that some delays might repeat for ever without a goal or a fault.
-
-    Delays cannot exclude a choice between immediate transitions, and cannot keep a clock running
-    for ever. `graph` is the untimed graph of `net`.
-    """
-    allowed = ~_select_arcs(net, graph, net.roles.fault)
-    inside = allowed & ~_select_arcs(net, graph, goal)
-    while True:
-        count, label = _find_components(graph, inside)
-        component = label[graph.source]
-        inside &= component == label[graph.target]
-        escapes = np.zeros(len(label), dtype=bool)
-        escapes[graph.source[allowed & ~inside]] = True
-        avoidable = inside & (escapes & graph.vanishing)[graph.source]
-        if not avoidable.any():
-            break
-        inside &= ~avoidable
-    is_fair = np.bincount(component[inside], minlength=count) > 0
-    tangible = np.bincount(label[~graph.vanishing], minlength=count)
-    # The result holds for any delays, so it also counts the interruptions of exponential clocks.
-    interruptible = {x.transition.name for x in list_interruptions(net)}
-    for i, t in enumerate(net.transitions):
-        if isinstance(t, Timed) and t.name not in net.roles.fault and is_fair.any():
-            budget.spend(3 * len(net.transitions) + len(inside) // 100)
-            must_expire = np.bincount(component[graph.transition == i], minlength=count) == tangible
-            ends_clock = np.array([_may_end_clock(u, t) for u in net.transitions])
-            must_expire[component[inside & ends_clock[graph.transition]]] = False
-            if t.name in interruptible:
-                must_expire[label[find_shortages(net, graph, t)]] = False
-            is_fair &= ~must_expire
-    return [net.transitions[i] for i in np.unique(graph.transition[inside & is_fair[component]])]
-
-
-def find_decisive_timeouts(net: Net, graph: Graph) -> tuple[str, ...]:
-    """Return the timeouts that can recur without a goal, if nothing else can keep one from firing."""
-    goals = list_goals(net.roles).values()
-    recurring = (t for goal in goals for t in find_fair_cycle(net, graph, goal))
-    timeouts = tuple(dict.fromkeys(t.name for t in recurring if t.name in find_timeouts(net)))
-    if timeouts and any(find_fair_cycle(net, graph, goal.union(timeouts)) for goal in goals):
-        return ()
-    return timeouts
-
-
-def _may_end_clock(fired: Transition, t: Timed) -> bool:
-    """Return whether a firing can end a clock of a transition that stays enabled."""
-    if fired is t or t.name in fired.resets:
-        return True
-    if t.servers == 1:
-        return False
-    taken = find_arc_places(fired, INPUT, FLUSH)
-    return any(a.place in taken or places_of(a.multiplicity) for a in t.arcs if a.kind is INPUT)
 
 
 # --- without the graph

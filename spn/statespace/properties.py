@@ -62,12 +62,11 @@ from spn.structural.marked_graph import (
 from spn.structural.semiflows import Limits as SearchLimits
 lazy from spn.statespace.batch import ClockCounter
 lazy from spn.statespace.explore import expression_values
+lazy from spn.statespace.fair_cycles import FairCycles
 lazy from spn.statespace.graph import distribution_array, explore_graph, graph_of
 lazy from spn.statespace.progress import (
     describe_recurrence,
     describe_stall,
-    find_decisive_timeouts,
-    find_fair_cycle,
     find_lost_goal,
     find_stalls,
     list_goals,
@@ -80,6 +79,7 @@ lazy from spn.structural.liveness import decide_commoner, inapplicable
 lazy from spn.structural.proof import is_conserved, prove
 
 SAFETY = ("always", "invariant", "bounded", "deadlock_free")
+IN_TIMED_RUN = " (in a timed run)"  # ends the reason for a refutation that the delays allow
 UNBOUNDED = ("E0600", "E0601")
 # Largest states * transitions for which a shortest liveness counterexample is computed.
 MARKS = 200_000_000
@@ -168,7 +168,7 @@ def _carry_over(net: Net, p: Property, verdict: Verdict, restricting: str) -> Ve
         return replace(verdict, untimed=verdict.holds)
     # The counterexample of `leads` continues beyond its firings.
     if not verdict.holds and p.claim != "leads" and is_schedulable(net, verdict.firings):
-        return replace(verdict, reason=f"{verdict.reason} (in a timed run)", untimed=False)
+        return replace(verdict, reason=verdict.reason + IN_TIMED_RUN, untimed=False)
     reason = (
         f"{'holds' if verdict.holds else 'fails'} in the untimed net, but the delays of "
         f"{restricting} may exclude some of its runs"
@@ -178,9 +178,10 @@ def _carry_over(net: Net, p: Property, verdict: Verdict, restricting: str) -> Ve
 
 def _carry_over_progress(net: Net, graph: Graph, verdict: Verdict, restricting: str) -> Verdict:
     """Say for which delays a net has progress, given that its untimed graph has."""
+    cycles = FairCycles(net, graph)
     for noun, goal in list_goals(net.roles).items():
-        if cycle := find_fair_cycle(net, graph, goal):
-            timeouts = find_decisive_timeouts(net, graph)
+        if cycle := cycles.list_recurring(goal):
+            timeouts = cycles.find_decisive_timeouts()
             if restricting:
                 reason = describe_recurrence(net, cycle, noun)
                 return Verdict(holds=None, reason=reason, timeouts=timeouts)

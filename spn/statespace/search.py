@@ -8,7 +8,7 @@ state space proves large.
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import numpy as np
@@ -34,12 +34,14 @@ MIN_CAPACITY = 1 << 12
 MIN_FIELD = 15  # tokens that every field holds at first
 MAX_LOAD_FACTOR = 0.7  # of the hash table
 MAX_STATES = 2**31 - 2  # state indices are 32-bit
+MAX_SUCCESSORS = 1 << 20  # of one state, unless more states are allowed
 TIGHT_FROM = 3_000  # states at which fields are cut to the structural bounds
 MANY_OVERFLOWS = 4  # places whose fields are widened one by one, each by repacking all markings
 CHUNK = 1 << 22  # states hashed between checks of the time limit
 NODES_PER_WORK = 100  # places and transitions of a state that are examined in one unit of work
 FIRINGS_PER_WORK = 8
 CASCADES_PER_WORK = 2  # firings that are followed through vanishing markings
+SORTED_PER_WORK = 200  # places of the successors that are capped, sorted and packed one by one
 SUCCESSOR = np.dtype("u8, f8, i8")  # the struct Successor of spn/kernels/search.pxd
 
 
@@ -63,6 +65,7 @@ class Search:
         self.kernel = kernels.Explorer(compiled.tables, rates, eliminate)
         self._by_state = ["markings", "parents", "row_lengths", "discovered_by"][: 4 - eliminate]
         self._by_arc = ["weights", "targets", "labels"][: 3 - eliminate]
+        self._by_successor = ["successors", "successor_markings"]
         self.arrays: dict[str, NDArray[Any]] = {
             name: np.empty(MIN_CAPACITY, dtype=np.int32)
             for name in ("markings", "parents", "row_lengths", "discovered_by", "targets", "labels")
@@ -73,8 +76,28 @@ class Search:
         self._overflowed: set[int] = set()
         self._spent = 0
         has_cascades = eliminate and len(self.rules.timed) < len(self.net.transitions)
-        self._firings_per_work = CASCADES_PER_WORK if has_cascades else FIRINGS_PER_WORK
+        self._firings_per_work: float = CASCADES_PER_WORK if has_cascades else FIRINGS_PER_WORK
         self._repack([max(MIN_FIELD, compiled.tokens)] * len(self.net.places))
+
+    def merge_markings(
+        self, caps: Mapping[int, int], classes: Sequence[Ints], are_rings: Sequence[bool]
+    ) -> None:
+        """Before a search for the full graph, cap some places and sort the blocks of each class.
+
+        A class holds the places of each block, with shape (blocks, places). A ring is only rotated.
+        ``arrays["orders"]``
+        then has for each arc the earlier position of each block; see :mod:`.abstraction`.
+        """
+        self.kernel.merge_markings(caps, [blocks.tolist() for blocks in classes], are_rings)
+        n_blocks = sum(map(len, classes))
+        self.arrays["orders"] = np.empty((MIN_CAPACITY, n_blocks), np.uint8)
+        self.arrays["successor_orders"] = np.empty(
+            (len(self.arrays["successors"]), n_blocks), np.uint8
+        )
+        self._by_arc.append("orders")
+        self._by_successor.append("successor_orders")
+        self._firings_per_work = min(FIRINGS_PER_WORK, SORTED_PER_WORK / len(self.net.places))
+        self._repack(self.fields.most.tolist())
 
     @property
     def count(self) -> int:
@@ -132,7 +155,7 @@ class Search:
         progress = self.kernel.progress()
         nodes = len(self.net.places) + len(self.net.transitions)
         total = max(0, progress["expanded"]) * nodes // NODES_PER_WORK
-        total += progress["firings"] // self._firings_per_work
+        total += int(progress["firings"] // self._firings_per_work)
         budget.spend(total - self._spent)
         self._spent = total
 
@@ -185,9 +208,9 @@ class Search:
         elif status == Status.ARCS_FULL:
             self._grow(self._by_arc, self.arcs, self.count * self._bytes_each(self._by_state))
         elif status == Status.SUCCESSORS_FULL:
-            self._resize(
-                ["successors", "successor_markings"], 4 * len(self.arrays["successors"]), 0
-            )
+            if len(self.arrays["successors"]) > max(self.watch.limits.states, MAX_SUCCESSORS):
+                raise self.watch.too_large(self, self.arcs)
+            self._resize(self._by_successor, 4 * len(self.arrays["successors"]), 0)
         elif status == Status.FIELD_OVERFLOW:
             progress = self.kernel.progress()
             self._widen(progress["overflow_place"], progress["overflow_tokens"])

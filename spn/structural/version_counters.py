@@ -8,11 +8,30 @@ their growth is no sign that a simulation has yet to settle.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Set
+from dataclasses import replace
 
 from spn.core.expr.linear import linear_form
-from spn.core.expr.nodes import COMPARISONS, Binary, Node, Tokens, children, places_of
-from spn.core.net.components import list_expressions
-from spn.core.net.model import FLUSH, INPUT, OUTPUT, Net, Transition
+from spn.core.expr.nodes import (
+    COMPARISONS,
+    Binary,
+    Node,
+    Tokens,
+    children,
+    map_expression,
+    places_of,
+)
+from spn.core.expr.symbols import ZERO
+from spn.core.net.components import list_expressions, map_expressions
+from spn.core.net.model import (
+    FLUSH,
+    INPUT,
+    OUTPUT,
+    Arc,
+    Net,
+    Transition,
+    find_arc_places,
+    name_initial_tokens,
+)
 
 COUNT_AGES = (
     "a version number may grow only if it is copied as it is, as in `flush seen -> #version*seen`, "
@@ -47,6 +66,48 @@ def find_version_counters(net: Net, measured: Iterable[Node]) -> set[str]:
             return versions
         versions -= others
     return set()
+
+
+def count_ages(net: Net) -> Net:
+    """Return a net with the same runs, in which each copy of a version number holds its age.
+
+    The age is ``#version - #seen``, and ``version`` stays empty. A net is returned as it is unless it
+    has one such number, which no copy ever exceeds.
+    """
+    versions = find_version_counters(net, ())
+    copies = versions & {p for t in net.transitions for p in find_arc_places(t, FLUSH)}
+    if len(versions - copies) != 1:
+        return net
+    (version,) = versions - copies
+    initial = name_initial_tokens(net)
+    raised = {
+        p for t in net.transitions for p in find_arc_places(t, OUTPUT) - find_arc_places(t, FLUSH)
+    }
+    if raised & copies or any(initial[p] > initial[version] for p in copies):
+        return net
+
+    def subtract_version(count: Tokens) -> Node:
+        return -count if count.place in copies else ZERO if count.place == version else count
+
+    def rewrite(original: Transition) -> Transition:
+        t = map_expressions(original, lambda x: map_expression(x, subtract_version))
+        arcs = []
+        for arc in t.arcs:
+            if arc.kind is OUTPUT and arc.place in copies:
+                arcs.append(replace(arc, multiplicity=0 - arc.multiplicity))
+            elif arc.place == version:
+                arcs += (
+                    Arc(kind=OUTPUT, place=p, multiplicity=arc.multiplicity) for p in sorted(copies)
+                )
+            else:
+                arcs.append(arc)
+        return replace(t, arcs=tuple(arcs))
+
+    places = (
+        replace(p, initial=initial[version] - p.initial) if p.name in versions else p
+        for p in net.places
+    )
+    return replace(net, places=tuple(places), transitions=tuple(map(rewrite, net.transitions)))
 
 
 def _check_transition(t: Transition, versions: Set[str], copies: Set[str]) -> Iterator[str]:

@@ -15,3 +15,8 @@ FIRING = np.dtype(
         ("rank", "i8"),
     ]
 )
+
+
+def encode_firing(transition: int, origin: int, rank: int) -> bytes:
+    """Return the record of a firing without a time."""
+    return np.array((0.0, 0.0, transition, origin, 0.0, 0, rank), FIRING).tobytes()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import reduce
 from typing import Any
 
@@ -50,24 +50,28 @@ _OPERATIONS: dict[object, Callable[..., Any]] = {
 }
 
 
+def apply_operator(node: Node, operands: Sequence[Floats]) -> Floats:
+    """Apply the operator of a node to the values of its children."""
+    values: Any
+    match node:
+        case Unary(op=op):
+            values = (np.negative if op is UnaryOp.NEGATE else np.logical_not)(*operands)
+        case Binary(op=key) | Call(function=key):
+            values = _OPERATIONS[key](*operands)
+        case Conditional():
+            values = np.where(*operands)
+    return np.asarray(values, dtype=np.float64)
+
+
 def evaluate_elementwise(node: Node, variables: Mapping[str, Floats]) -> Floats:
     """Return the values of an expression in which ``Tokens`` are variables; NaN where undefined."""
 
     def evaluate(part: Node) -> Floats:
-        operands = map(evaluate, children(part))
-        values: Any
-        match part:
-            case Number():
-                values = float(part.value)
-            case Tokens():
-                values = variables[part.place]
-            case Unary(op=op):
-                values = (np.negative if op is UnaryOp.NEGATE else np.logical_not)(*operands)
-            case Binary(op=key) | Call(function=key):
-                values = _OPERATIONS[key](*operands)
-            case Conditional():
-                values = np.where(*operands)
-        return np.asarray(values, dtype=np.float64)
+        if isinstance(part, Number):
+            return np.array(float(part.value))
+        if isinstance(part, Tokens):
+            return np.asarray(variables[part.place], dtype=np.float64)
+        return apply_operator(part, [evaluate(x) for x in children(part)])
 
     with np.errstate(all="ignore"):
         values = evaluate(node)

@@ -38,6 +38,11 @@ def get_array(name: str) -> str:
     return _INDICES.sub("", get_statement(name))
 
 
+def list_indices(name: str) -> list[str]:
+    """Return the indices in a name, such as ``["3", "1"]`` for ``worker[3].forward[1]``."""
+    return _INDEX.findall(get_statement(name))
+
+
 def get_arrays(names: Iterable[str]) -> set[str]:
     """Return some names without their indices."""
     return set(map(get_array, names))

@@ -12,8 +12,8 @@
 6. ``discards`` finds the transitions that lose gradients, and the share that they lose.
 
 ``route`` holds the outcome. ``questions`` defines what stages 4 and 5 ask. ``measures`` turns the route into the measures of a
-model, and ``description`` into a sentence. ``follower`` hands it to the kernel, for a simulation or
-for the short run that tries an answer.
+model, and ``description`` into a sentence. ``rules`` hands it to the kernel. ``follower`` runs
+that on a simulation or on the short run that tries an answer, and ``moves`` on single firings, for proofs.
 
 docs/reference/mechanisms.md gives the rules for users, and :mod:`spn.kernels.stamps` applies them.
 """

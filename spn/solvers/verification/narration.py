@@ -6,6 +6,7 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import groupby
+from typing import TYPE_CHECKING
 
 from spn.core.expr.nodes import Binary, BinaryOp, Node, places_of
 from spn.core.model import Property
@@ -22,6 +23,9 @@ from spn.core.net.model import (
     transition_index,
 )
 from spn.solvers.verification.staleness import EXCESS
+
+if TYPE_CHECKING:
+    from spn.solvers.verification.stamp_replay import StaleRun
 
 MAX_LINES = 12  # of each part
 MAX_NAMES = 8  # in a line
@@ -42,6 +46,32 @@ def narrate(net: Net, p: Property, firings: Sequence[str], marking: Marking) -> 
         return [*lines, f"{when} a gradient has a staleness of at least {tokens.get(EXCESS, 0)}."]
     counts = [f"#{place} = {tokens.get(place, 0)}" for place in sorted(places)]
     return [*lines, f"{when} {', '.join(_abridge(counts, MAX_NAMES)) or 'all places are empty'}."]
+
+
+def narrate_staleness(net: Net, run: StaleRun, repetitions: int) -> list[str]:
+    """Describe a run from the start to a read, and from there to the update that applies it."""
+
+    def describe(firings: Sequence[int]) -> list[str]:
+        names = [net.transitions[t].name for t in firings]
+        return [f"  {line}" for line in _abridge(list(_describe_run(net, names)), MAX_LINES)]
+
+    lines = []
+    if run.start:
+        lines += ["First:", *describe(run.before[: run.start])]
+    read = net.transitions[run.read].name
+    if not repetitions:
+        lines += [
+            f"Then {read} reads the parameters:",
+            *describe(run.before[run.start :] + run.after),
+        ]
+    else:
+        lines += [f"Then {read} reads the parameters:", *describe(run.before[run.start :])]
+        times = "once" if repetitions == 1 else f"{repetitions:,} times"
+        lines += [f"This can be repeated at will, here {times}:", *describe(run.cycle)]
+        lines += ["Finally:", *describe(run.after)]
+    staleness = run.updates + repetitions * run.cycle_updates
+    update = net.transitions[run.after[-1]].name
+    return [*lines, f"Now {update} has applied that gradient, with a staleness of {staleness:,}."]
 
 
 def _abridge(items: list[str], limit: int) -> list[str]:

@@ -61,6 +61,7 @@ from spn.statespace.interruptions import find_shortages, find_survivals
 from spn.statespace.packing import pack_markings
 from spn.statespace.properties import (
     COMPILE_WORK,
+    IN_TIMED_RUN,
     SAFETY,
     Exploration,
     Findings,
@@ -363,7 +364,7 @@ def check_runs(exploration: Exploration, properties: Pending) -> Findings:
                             i,
                             Verdict(
                                 holds=False,
-                                reason=f"{reason} (in a timed run)",
+                                reason=reason + IN_TIMED_RUN,
                                 firings=tuple(names[np.concatenate([*firings, fired[:k]])]),
                                 marking=name_tokens(net, markings[k].tolist()),
                             ),

@@ -82,7 +82,7 @@ def refute_by_simulation(exploration: Exploration, properties: Pending) -> Findi
     if find_obstacle(net) or has_levels_of_updates(trace_gradients(net).graph):
         return
     try:
-        staleness = _sample_staleness(net)
+        staleness = sample_own_staleness(net)
     except AnalysisError:  # The run has outgrown the simulator, or has applied a gradient twice.
         return
     for i, p in properties.items():
@@ -94,7 +94,7 @@ def refute_by_simulation(exploration: Exploration, properties: Pending) -> Findi
             yield i, Verdict(holds=False, reason=reason, untimed=False)
 
 
-def _sample_staleness(net: Net) -> Floats:
+def sample_own_staleness(net: Net) -> Floats:
     """Return the staleness of the gradients in a run that the delays allow.
 
     The simulator rounds some constant delays, which could change the winner of a tie. The run is

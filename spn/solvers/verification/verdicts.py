@@ -93,6 +93,8 @@ from spn.statespace.space import Limits
 from spn.structural.lp import SETUP_WORK
 from spn.structural.replicas.tokens import is_large
 from spn.structural.token_identity import find_shared_queue, find_shared_servers
+lazy from spn.solvers.verification.ages import Ages
+lazy from spn.solvers.verification.single_size import SingleSize
 
 if TYPE_CHECKING:
     from spn.proofs.circuits import CircuitProver
@@ -108,6 +110,7 @@ BRIEF_SEARCH_WORK = 3_000_000  # for all SEARCH_STAGES together
 # In a large net every stage is slow, so a brief search also has a lower total.
 BRIEF_LARGE_WORK = 5_000_000
 BRIEF_LARGE_SHARE = 0.5
+SMALL_ABSTRACTION_WORK = 500_000  # about what the import of Z3 and a quick proof take
 MAX_UNFOLDED = 10_000  # nodes that unfolding may add in order to check a property
 MAX_STATES = 2_000_000
 SIZES = 6  # per parameter, that are checked one by one if there is no proof
@@ -120,6 +123,7 @@ UNFOLDING_WORK = 400  # per node that it adds
 REBUILDING_WORK = 80  # per node of the folded net, which it builds again
 
 NO_TIME = "the time limit was reached; raise --max-seconds"
+TOO_MANY_REPLICAS = "there are too many replicas to check; try fewer"
 Size = Mapping[str, int]
 
 # In a net with faults, `progress` means that training continues once the faults cease. The stages
@@ -140,6 +144,7 @@ class Technique(Flag):
     STRUCTURE = auto()  # arguments from the arcs, and linear programs
     UNFOLDING = auto()  # needed by every stage that reads the unfolded net
     SMALL_GRAPH = auto()  # exploration that gives up early
+    ABSTRACT_GRAPH = auto()  # exploration that merges equal workers and large counts
     FULL_GRAPH = auto()  # exploration up to the limit on states
     FAIRNESS = auto()
     TIMING = auto()  # arguments from the values of the delays
@@ -263,6 +268,24 @@ class ProofSearch(Exploration):
             raise self.failure
         return [self._conclude(i, p) for i, p in enumerate(properties)]
 
+    def find_ages(self, share: float) -> tuple[Ages, str | None]:
+        """Return limits on the largest staleness of a single net, and the limit that ended the search.
+
+        This uses at most a share of the remaining work.
+        """
+        limit = None
+        try:
+            with budget.limit(None), _allow_share(share):
+                list(self.unfold({}))
+                if not self._is_unfolded:
+                    return Ages(obstacle=TOO_MANY_REPLICAS), None
+                list(self.single_size.narrow_ages())
+        except budget.WorkLimitError:
+            limit = "work"
+        except budget.TimeLimitError:
+            limit = "time"
+        return (self.single_size.ages if self._is_unfolded else Ages()), limit
+
     def _run_stages(self, pending: Pending, share: float | None, *, is_brief: bool) -> None:
         total_work = WORK
         call_work = search_work = math.inf
@@ -316,10 +339,11 @@ class ProofSearch(Exploration):
     def _qualify_by_order(self, stage: VerificationStage, p: Property, verdict: Verdict) -> Verdict:
         """Withdraw or qualify a verdict that may rest on a token overtaking another in a queue.
 
-        The stages allow any order, so what they prove for all runs remains true. Among replicas the
-        order only exchanges names, and a counterexample stands.
+        Most stages allow any order, so what they prove for all runs remains true. Among replicas the
+        order only exchanges names, and a counterexample stands. Simulations and the abstract graph
+        respect the order themselves.
         """
-        if stage.check in (check_runs, refute_by_simulation):  # Simulated runs respect the order.
+        if stage.check in (check_runs, refute_by_simulation, ProofSearch.check_abstract_graph):
             return verdict
         is_safety = p.claim in (*SAFETY, "max_staleness")
         holds_for_all_runs = verdict.holds and (
@@ -354,6 +378,8 @@ class ProofSearch(Exploration):
     def _record(self, i: int, verdict: Verdict, pending: Pending) -> None:
         """Store a verdict, keeping what earlier stages found about the untimed net and timeouts."""
         if i not in pending:
+            return
+        if verdict.holds is None and self._verdicts[i].story:  # A run says more than a reason.
             return
         if verdict.untimed is None:
             verdict = replace(verdict, untimed=self._verdicts[i].untimed)
@@ -391,9 +417,17 @@ class ProofSearch(Exploration):
             faults = self.roles.fault
             assumptions = (f"no further fault ({name_arrays(faults)})",) if faults else ()
             verdict = replace(verdict, assumptions=assumptions)
-        if p.claim == "max_staleness" and verdict.holds and self.roles.fault:
+        if (
+            p.claim == "max_staleness"
+            and verdict.holds
+            and self.roles.fault
+            and not self._has_followed_stamps(p)
+        ):
             verdict = replace(verdict, assumptions=self._assume_discarding_faults())
         return replace(verdict, claim=p.text or p.claim)
+
+    def _has_followed_stamps(self, p: Property) -> bool:
+        return self._is_unfolded and self.single_size.ages.high <= get_count(p)
 
     def _assume_discarding_faults(self) -> tuple[str, ...]:
         """Return the assumption that faults discard gradients, if one may instead pass them on.
@@ -428,6 +462,10 @@ class ProofSearch(Exploration):
     def is_large(self) -> bool:
         """Return whether the verdicts are for one net with many nodes."""
         return self.is_single() and is_large(self.net)
+
+    def has_few_nodes(self) -> bool:
+        """Return whether the net is available, and not large."""
+        return self._is_unfolded and not is_large(self.net)
 
     def has_no_replicas(self) -> bool:
         """Return whether the net is available, and has no folded form."""
@@ -472,7 +510,7 @@ class ProofSearch(Exploration):
         if is_possible:
             self._out_of_work.update(properties)
         for i in properties:
-            reason = self._verdicts[i].reason or "there are too many replicas to check; try fewer"
+            reason = self._verdicts[i].reason or TOO_MANY_REPLICAS
             yield i, Verdict(holds=None, reason=reason)
 
     @cached_property
@@ -625,6 +663,18 @@ class ProofSearch(Exploration):
             self._properties[j].claim == "deadlock_free" for j in unsettled
         )
 
+    @cached_property
+    def single_size(self) -> SingleSize:
+        """The abstract graphs of the unfolded net, and what they have shown about staleness."""
+        return SingleSize(self.net, self.limits)
+
+    def check_abstract_graph(self, properties: Pending) -> Findings:
+        """Decide a guarantee for arbitrary delays, on a finite graph that stands for all runs."""
+        for i, p in properties.items():
+            is_known = self.checker and self.is_finished and p.claim not in EXTENDED_CLAIMS
+            if not is_known and self._verdicts[i].untimed is None:
+                yield from ((i, verdict) for verdict in self.single_size.check(p))
+
     def check_stops(self, properties: Pending) -> Findings:
         """Decide ``survives`` as the progress of a net in which workers can stop."""
         ((i, p),) = properties.items()
@@ -632,7 +682,8 @@ class ProofSearch(Exploration):
         net = add_stops(self.net, max(0, get_count(p)))
         search = self._search_variant(net)
         progress = Property(name=p.name, claim="progress")
-        (verdict,) = search.decide([progress], techniques=self._techniques & ~Technique.SMT)
+        techniques = self._techniques & ~(Technique.SMT | Technique.ABSTRACT_GRAPH)
+        (verdict,) = search.decide([progress], techniques=techniques)
         # In that net, the clock of a stopped token runs on, and can expire in place of another. If
         # such a clock restricts the order of firings, only a proof for any delays carries over.
         computations = (t for t in timed_transitions(net) if t.name in net.roles.compute)
@@ -657,8 +708,7 @@ class ProofSearch(Exploration):
         ((i, p),) = properties.items()
         try:
             gradients = Gradients(self.net)
-        except UnsupportedError as error:
-            yield i, Verdict(holds=None, reason=str(error))
+        except UnsupportedError:
             return
         fates = {}
         with suppress(UnsupportedError):  # Unlike routes, stamps show what follows the takers.
@@ -681,7 +731,9 @@ class ProofSearch(Exploration):
             if not verdicts[-1]:
                 break
         # The weakest verdict counts: no proof, then one for these delays, then one for any delays.
-        yield i, min(verdicts, key=lambda verdict: (bool(verdict), bool(verdict.untimed)))
+        weakest = min(verdicts, key=lambda verdict: (bool(verdict), bool(verdict.untimed)))
+        if weakest.holds is not None:
+            yield i, weakest
         budget.check()
 
     def _check_age(self, gradients: Gradients, route: Route, limit: int) -> Verdict:
@@ -910,6 +962,15 @@ FIRST_STAGES = (
     ),
     # Decides claims on the untimed graph, if that is small.
     VerificationStage(check_small_graph, Technique.SMALL_GRAPH, GRAPH_CLAIMS),
+    # Decides max_staleness and survives for any delays, if the abstract graph is small.
+    VerificationStage(
+        ProofSearch.check_abstract_graph,
+        Technique.ABSTRACT_GRAPH,
+        EXTENDED_CLAIMS,
+        ProofSearch.has_few_nodes,
+        max_work=SMALL_ABSTRACTION_WORK,
+        is_separate=True,
+    ),
     # Decides safety, live and progress from the arcs, now also with linear programs.
     VerificationStage(check_structure, Technique.STRUCTURE, GRAPH_CLAIMS, is_separate=True),
     # Proves claims about a net with few replicas from the simpler invariants.
@@ -935,13 +996,21 @@ FIRST_STAGES = (
 SEARCH_STAGES = (
     # Proves deadlock_free, and live in a free-choice net, if every siphon holds a marked trap.
     VerificationStage(check_siphons, Technique.STRUCTURE, GRAPH_CLAIMS),
-    # Decides survives on the graph of a net in which workers can stop.
+    # Decides the guarantees for any delays, on a finite graph that stands for all runs.
+    VerificationStage(
+        ProofSearch.check_abstract_graph,
+        Technique.ABSTRACT_GRAPH,
+        ["deadlock_free", "progress", RECOVERY, *EXTENDED_CLAIMS],
+        share=0.6,
+        is_separate=True,
+    ),
+    # Decides survives for the model's own delays, on the graph of a net in which workers can stop.
     VerificationStage(
         ProofSearch.check_stops, Technique.FULL_GRAPH, ["survives"], share=0.7, is_separate=True
     ),
-    # Decides max_staleness on the graph of a net that counts a gradient's age.
+    # Decides max_staleness for the model's own delays, on a net that counts a gradient's age.
     VerificationStage(
-        ProofSearch.check_ages, Technique.FULL_GRAPH, ["max_staleness"], share=0.7, is_separate=True
+        ProofSearch.check_ages, Technique.TIMING, ["max_staleness"], share=0.7, is_separate=True
     ),
     # Refutes max_staleness by following the gradients of a simulation with a fixed seed.
     VerificationStage(refute_by_simulation, Technique.TIMING, ["max_staleness"]),
