@@ -243,7 +243,9 @@ class Verdict:
         If not empty, `progress` or `survives` holds unless these transitions prevent every step or
         update. Whether they do depends on the delays.
     firings, story : tuple of str
-        A run of the timed net that violates it, and a description of that run.
+        A run that violates it, and a description of that run. If it is undecided, the run may need
+        other delays than the model's. For a proved limit on staleness, :func:`spn.prove` gives a run
+        with the largest staleness.
     marking : mapping of str to int, or None
         The non-empty places at the end of that run.
     checked : tuple of dict

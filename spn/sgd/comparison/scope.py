@@ -223,7 +223,7 @@ class Scope:
         ages, limit = self.search.find_ages(self._share or ATTEMPT_SHARE)
         if ages.high < math.inf:
             return self._describe_limit(as_node(int(ages.high)), Verdict(holds=True))
-        if ages.run and ages.run.cycle:
+        if ages.run and ages.low == math.inf:
             waiting = (self.model.net.transitions[t] for t in ages.run.waiting)
             return Finding(UNBOUNDED, needs_other_delays=any(map(_has_longest_delay, waiting)))
         return Finding(UNDECIDED, obstacle=ages.describe_gap(), limit=limit)

@@ -22,6 +22,8 @@ from spn.core.immutable import immutable
 from spn.core.net.model import Net
 from spn.routes.gradients.flow import find_obstacle, trace_gradients
 from spn.routes.gradients.route import GradientFlow
+from spn.solvers.verification.backlog import find_backlog
+from spn.solvers.verification.stale_run import StaleRun
 from spn.solvers.verification.stamp_product import (
     APPLIED,
     BEYOND_CAP,
@@ -29,7 +31,7 @@ from spn.solvers.verification.stamp_product import (
     StampProduct,
     follow_stamp,
 )
-from spn.solvers.verification.stamp_replay import Replay, StaleRun
+from spn.solvers.verification.stamp_replay import PathReplay
 from spn.statespace.abstraction.graphs import AbstractGraph, Abstractions, Detail, describe_growth
 from spn.statespace.components import find_path, reaching, strong_components
 
@@ -79,6 +81,9 @@ def narrow_ages(net: Net, abstractions: Abstractions, ages: Ages) -> Iterator[Ag
                 if ages.high and (run := _find_oldest(flow, abstract, paths, ages)):
                     ages = replace(ages, low=run.staleness, run=run)
                     yield ages
+                if ages.low < ages.high == math.inf and (run := find_backlog(flow, abstract)):
+                    ages = replace(ages, low=run.staleness, run=run)
+                    yield ages
                 if ages.low >= ages.high:
                     return
             carriers = flow.graph.carriers & abstract.full.keys()
@@ -106,7 +111,7 @@ def _find_oldest(
         return None
     start, *parts = likely.find_longest()
     marking = product.starts[start[0]]
-    return Replay(flow, abstract, product).confirm(marking, *parts)
+    return PathReplay(flow, abstract, product).confirm(marking, *parts)
 
 
 class _Paths:
@@ -193,8 +198,8 @@ class _Paths:
         else:
             rest = remaining[self.target]
             is_longest = (rest >= 0) & (remaining[self.source] == rest + self.is_update)
-            before = self._find_path(self.root, goal, is_longest)
-            cycle = after = before[:0]
+            before, after = np.split(self._find_path(self.root, goal, is_longest), [-1])
+            cycle = before[:0]
         return self.target[before[:1]], self.arcs[before[1:]], self.arcs[cycle], self.arcs[after]
 
     def _find_path(self, start: int, end: int, usable: Flags | None = None) -> Ints:

@@ -6,7 +6,6 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import groupby
-from typing import TYPE_CHECKING
 
 from spn.core.expr.nodes import Binary, BinaryOp, Node, places_of
 from spn.core.model import Property
@@ -22,10 +21,8 @@ from spn.core.net.model import (
     name_tokens,
     transition_index,
 )
+from spn.solvers.verification.stale_run import StaleRun
 from spn.solvers.verification.staleness import EXCESS
-
-if TYPE_CHECKING:
-    from spn.solvers.verification.stamp_replay import StaleRun
 
 MAX_LINES = 12  # of each part
 MAX_NAMES = 8  # in a line
@@ -49,29 +46,16 @@ def narrate(net: Net, p: Property, firings: Sequence[str], marking: Marking) -> 
 
 
 def narrate_staleness(net: Net, run: StaleRun, repetitions: int) -> list[str]:
-    """Describe a run from the start to a read, and from there to the update that applies it."""
-
-    def describe(firings: Sequence[int]) -> list[str]:
-        names = [net.transitions[t].name for t in firings]
-        return [f"  {line}" for line in _abridge(list(_describe_run(net, names)), MAX_LINES)]
-
+    """Describe a run that ends by applying an old gradient."""
     lines = []
-    if run.start:
-        lines += ["First:", *describe(run.before[: run.start])]
-    read = net.transitions[run.read].name
-    if not repetitions:
-        lines += [
-            f"Then {read} reads the parameters:",
-            *describe(run.before[run.start :] + run.after),
-        ]
-    else:
-        lines += [f"Then {read} reads the parameters:", *describe(run.before[run.start :])]
-        times = "once" if repetitions == 1 else f"{repetitions:,} times"
-        lines += [f"This can be repeated at will, here {times}:", *describe(run.cycle)]
-        lines += ["Finally:", *describe(run.after)]
-    staleness = run.updates + repetitions * run.cycle_updates
-    update = net.transitions[run.after[-1]].name
-    return [*lines, f"Now {update} has applied that gradient, with a staleness of {staleness:,}."]
+    for part, times in run.list_parts(repetitions):
+        names = [net.transitions[t].name for t in part.firings]
+        count = "once" if times == 1 else f"{times:,} times"
+        lines.append(f"{part.heading} ({count}):" if part.further else f"{part.heading}:")
+        lines += (f"  {x}" for x in _abridge(list(_describe_run(net, names)), MAX_LINES))
+    least = "at least " if run.further_updates else ""
+    staleness = run.updates + repetitions * run.further_updates
+    return [*lines, f"Now a gradient has been applied with a staleness of {least}{staleness:,}."]
 
 
 def _abridge(items: list[str], limit: int) -> list[str]:

@@ -18,8 +18,10 @@ from spn.core.note import Note
 from spn.core.result import Verdict
 from spn.core.table import Column, Table
 from spn.io.loading import ModelSource, load_if_path
-from spn.solvers.verification.verdicts import ProofSearch, format_sizes
+from spn.solvers.verification.properties import get_count
+from spn.solvers.verification.verdicts import ProofSearch, format_sizes, scale_work
 
+LARGEST_WORK = 4_000_000  # a judgement of how long a user will wait for a run that attains a limit
 NO_DEADLOCK = Property(name="no_deadlock", claim="deadlock_free")
 
 
@@ -106,13 +108,14 @@ class Proofs(Tabular):
         yield self.to_table()
         first_with: dict[object, str] = {}
         for name, p in self.properties.items():
-            if p.holds and not verbose:
+            if p.holds and not (verbose or p.story):
                 if not p.untimed:  # The reason may limit the proof to the model's own delays.
                     yield f"{name}: {p.summarise_reason()}"
                 if p.assumptions:
                     yield f"The proof of {name} assumes {join_names(p.assumptions)}."
                 continue
-            lead = ". Counterexample:" if p.story and p.holds is False else ""
+            leads = {True: ". This run reaches it:", False: ". Counterexample:", None: ":"}
+            lead = leads[p.holds] if p.story else ""
             yield f"{name}: {p.reason}{lead}"
             if p.assumptions:
                 yield f"  It assumes {join_names(p.assumptions)}."
@@ -120,7 +123,8 @@ class Proofs(Tabular):
             if first != name and (p.story or p.invariants[1:]):
                 yield f"  The same {'run' if p.story else 'invariants'} as for {first}."
                 continue
-            yield from (f"  {line}" for line in (*p.invariants, *p.story))
+            facts = p.invariants if verbose or not p.story else ()
+            yield from (f"  {line}" for line in (*p.story, *facts))
             if p.checked and p.holds is not False:
                 yield f"  It holds for {format_sizes(p.checked)}."
             if p.advice:
@@ -181,6 +185,10 @@ def prove(
     search = ProofSearch(model, names)
     with budget.share(0.6 if smtlib else 1):  # The script repeats the proofs that succeeded.
         verdicts = search.decide(claims)
+        if not names:
+            verdicts = [
+                _add_largest_staleness(search, *x) for x in zip(claims, verdicts, strict=True)
+            ]
     proofs = Proofs(
         properties={p.name: verdict for p, verdict in zip(claims, verdicts, strict=True)},
         for_all=names,
@@ -192,6 +200,19 @@ def prove(
 
     script, omitted = format_script(model, names, zip(claims, verdicts, strict=True))
     return replace(proofs, smtlib=script, without_obligations=tuple(omitted))
+
+
+def _add_largest_staleness(search: ProofSearch, p: Property, verdict: Verdict) -> Verdict:
+    """Show how close a run can get to a proved limit on staleness, if little work finds that out."""
+    if (
+        not (p.claim == "max_staleness" and verdict.untimed and get_count(p) > 0)
+        or search.is_large()
+    ):
+        return verdict
+    with budget.allow(scale_work(LARGEST_WORK)):
+        ages, _ = search.find_ages(0.9)
+    with budget.suspended():
+        return search.single_size.add_largest(verdict) if ages.run else verdict
 
 
 def _check_names(model: Model, for_all: str | Sequence[str]) -> tuple[str, ...]:

@@ -23,8 +23,9 @@ from spn.core.result import Verdict
 from spn.solvers.verification.ages import Ages, narrow_ages
 from spn.solvers.verification.narration import narrate, narrate_staleness
 from spn.solvers.verification.properties import check_runs, get_count
-from spn.solvers.verification.stamp_replay import StaleRun
-from spn.statespace.abstraction.graphs import AbstractGraph, Abstractions, Detail, Walk
+from spn.solvers.verification.stale_run import StaleRun
+from spn.statespace.abstraction.graphs import AbstractGraph, Abstractions, Detail
+from spn.statespace.abstraction.walks import Walk
 from spn.statespace.fair_cycles import FairCycles
 from spn.statespace.progress import describe_recurrence, describe_stall, find_stalls, list_goals
 from spn.statespace.properties import IN_TIMED_RUN, Exploration, is_bounded, untimed_net
@@ -66,24 +67,24 @@ class SingleSize:
     def _check_staleness(self, limit: int) -> Iterator[Verdict]:
         for ages in self.narrow_ages():
             if ages.high <= limit:
-                yield self.describe_largest()
+                reason = f"for any delays, the staleness is at most {ages.high}"
+                yield Verdict(holds=True, reason=reason, untimed=True)
                 return
             if ages.run and ages.low > limit:
                 yield self._refute_staleness(ages.run, limit)
                 return
         yield Verdict(holds=None, reason=self.ages.describe_gap())
 
-    def describe_largest(self) -> Verdict:
-        """Return the proof of the upper limit on staleness, with a run that attains it if one is known."""
+    def add_largest(self, proof: Verdict) -> Verdict:
+        """Add the run with the largest staleness to the proof of a limit, if that run is known."""
         ages = self.ages
         if not (ages.run and ages.low == ages.high > 0):
-            reason = f"for any delays, the staleness is at most {ages.high}"
-            return Verdict(holds=True, reason=reason, untimed=True)
+            return proof
         reason = f"for any delays, the largest staleness is {ages.high}"
-        return self._add_run(Verdict(holds=True, reason=reason, untimed=True), ages.run, 0)
+        return self._add_run(replace(proof, reason=reason), ages.run, 0)
 
     def _refute_staleness(self, run: StaleRun, limit: int) -> Verdict:
-        size = "grow without limit" if run.cycle else f"be {run.updates}"
+        size = "grow without limit" if run.further_updates else f"be {run.updates}"
         verdict = Verdict(holds=None, reason=f"the staleness can {size}", untimed=False)
         verdict = self._add_run(verdict, run, run.count_repetitions(limit + 1))
         transitions = [self.net.transitions[t].name for t in run.overtaking]
@@ -93,9 +94,10 @@ class SingleSize:
 
     def _add_run(self, verdict: Verdict, run: StaleRun, repetitions: int) -> Verdict:
         story = narrate_staleness(self.net, run, repetitions)
-        if len(run.cycle) * repetitions > MAX_SHOWN:
+        parts = list(run.list_parts(repetitions))
+        if sum(times * len(part.firings) for part, times in parts) > MAX_SHOWN:
             return replace(verdict, story=tuple(story))
-        firings = run.before + repetitions * run.cycle + run.after
+        firings = [t for part, times in parts for t in times * part.firings]
         return replace(_add_firings(self.net, verdict, firings), story=tuple(story))
 
     # --- deadlock, progress and survival
@@ -144,9 +146,8 @@ def _refute(abstract: AbstractGraph, p: Property, ends: dict[str, Flags]) -> Ver
     net = abstract.original
     for reason, states in ends.items():
         if states.any() and (arcs := abstract.find_run(states)) is not None:
-            walk = Walk(abstract)
-            walk.follow(arcs)
-            verdict = _add_firings(net, Verdict(holds=None, reason=reason), walk.firings)
+            firings = Walk(abstract).follow(arcs)
+            verdict = _add_firings(net, Verdict(holds=None, reason=reason), firings)
             # The clock of a stopped token runs on, so a schedule with stops would mean nothing.
             return _apply_delays(net, _add_story(net, p, verdict), may_schedule=not abstract.stops)
     return None

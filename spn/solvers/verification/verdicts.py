@@ -722,11 +722,8 @@ class ProofSearch(Exploration):
         verdicts = []
         for route in gradients.routes:
             verdict = self._check_age(gradients, route, get_count(p))
-            if None in fates.values() and not verdict and False in (verdict.holds, verdict.untimed):
-                reason = (
-                    f"a gradient that leaves {route.end} may be too old, but may still be discarded"
-                )
-                verdict = Verdict(holds=None, reason=reason)
+            if None in fates.values() and not verdict:  # An old gradient may still be discarded.
+                verdict = Verdict(holds=None)
             verdicts.append(verdict)
             if not verdicts[-1]:
                 break
@@ -755,18 +752,13 @@ class ProofSearch(Exploration):
             return verdict
         # The counter stops at the end of the route, so the next update must apply the gradient.
         if verdict and not decide(Tokens(LEFT_WAITING) <= 0).untimed:
-            reason = (
-                f"after {route.end}, a gradient may wait for more than one update; give the role "
-                "gradient to the last place that belongs to its worker"
-            )
-            return Verdict(holds=None, reason=reason)
+            return Verdict(holds=None)
         if verdict.untimed:
             return verdict
         # The counter may overestimate the age, except in a queue or with one gradient at a time.
         if gradients.is_queue(route) or decide(gradients.count(route) <= 1).untimed:
             return verdict
-        reason = f"several gradients can be on their way to {route.end}, and tokens have no age"
-        return Verdict(holds=None, reason=reason)
+        return Verdict(holds=None)
 
     def check_races(self, properties: Pending) -> Findings:
         """Decide properties on the net without the transitions that lose every race.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Set
+from collections.abc import Collection, Iterable, Iterator, Mapping, Set
 from contextlib import suppress
 from dataclasses import field, replace
 from functools import cached_property
@@ -13,7 +13,9 @@ from spn.core import budget
 from spn.core.arrays import Flags, Ints
 from spn.core.compiled import CompiledNet, compile_net
 from spn.core.errors import LimitExceededError, SpnError
-from spn.core.expr.symbols import UnsupportedError
+from spn.core.expr.nodes import constant
+from spn.core.expr.symbols import ZERO, UnsupportedError
+from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.core.net.model import (
     INFINITE,
@@ -26,6 +28,7 @@ from spn.core.net.model import (
 )
 from spn.core.net.names import get_array, get_arrays, name_arrays
 from spn.core.net.timers import group_declared_arms, job_input
+from spn.routes.arcs import collect_arcs
 from spn.routes.gradients.flow import trace_gradients
 from spn.routes.gradients.roles import get_worker
 from spn.routes.gradients.stamps import StampGraph
@@ -38,9 +41,10 @@ from spn.statespace.abstraction.queue_order import (
 )
 from spn.statespace.abstraction.renaming import Renamings, Symmetry
 from spn.statespace.abstraction.stages import Stretch, find_stretches, hasten
-from spn.statespace.components import find_path, reaching
+from spn.statespace.abstraction.walks import find_cycle_arcs, find_walk
+from spn.statespace.components import reaching
 from spn.statespace.graph import distribution_array, graph_of
-from spn.statespace.progress import add_stops
+from spn.statespace.progress import add_stops, select_arcs
 from spn.statespace.properties import COMPILE_WORK, RULES_WORK, untimed_net
 from spn.statespace.search import Search
 from spn.statespace.space import Graph, Limits
@@ -139,10 +143,14 @@ class AbstractGraph:
         return {name: flags for name, flags in crowded.items() if flags.any()}
 
     @cached_property
+    def is_in_order(self) -> Flags:
+        """Marks the arcs that certainly let no token overtake another."""
+        return np.asarray(~np.any([self.is_contested, *self.crowded_timers.values()], axis=0))
+
+    @cached_property
     def is_real(self) -> Flags:
         """Marks arcs whose paths are runs of the net, with suitable delays."""
-        doubts = [self.is_uncertain, self.is_contested, *self.crowded_timers.values()]
-        return np.asarray(~np.any(doubts, axis=0))
+        return self.is_in_order & ~self.is_uncertain
 
     @cached_property
     def is_reached(self) -> Flags:
@@ -163,10 +171,21 @@ class AbstractGraph:
 
     def find_run(self, goal: Flags) -> Ints | None:
         """Return the arcs of a shortest path of real arcs to some markings, or None."""
-        budget.spend(50 + len(self.graph.source) // 20)
-        (real,) = np.nonzero(self.is_real)
-        path = find_path(self.graph.source[real], self.graph.target[real], 0, goal)
-        return None if path is None else real[path]
+        return find_walk(self.graph, self.is_real, 0, goal)
+
+    def find_growth(self, places: Collection[str]) -> tuple[Flags, Flags]:
+        """Mark the arcs that can add to some full places again and again, and those of their cycles."""
+        arcs = collect_arcs(self.net)
+        budget.spend(len(places) * (len(arcs) + len(self.graph.source) // 100))
+        takers = [t for t in arcs if not arcs[t].taken.keys().isdisjoint(places)]
+        usable = self.is_real & ~select_arcs(self.net, self.graph, takers)
+        fills = np.zeros_like(usable)
+        for p in places:
+            is_full = self.graph.markings.column(place_index(self.net)[p]) == self.full[p]
+            givers = [t for t in arcs if constant(arcs[t].outputs.get(p, ZERO))]
+            fills |= select_arcs(self.net, self.graph, givers) & is_full[self.graph.source]
+        cycles = find_cycle_arcs(self.graph, usable)
+        return fills & cycles, cycles
 
     def describe_doubt(self) -> str:
         """Say what the graph does not know about the net, and what would help, or return ""."""
@@ -180,7 +199,7 @@ class AbstractGraph:
         if self.is_contested.any():
             return (
                 f"it depends on the order of arrival in {name_arrays(list_queue_places(self.net))}; "
-                "that is followed only if each such place holds one token at a time"
+                "that is followed only if each such place holds a single token, which is not put back"
             )
         return ""
 
@@ -192,24 +211,6 @@ class AbstractGraph:
         takers = np.flatnonzero(is_fired)
         inputs = set().union(*(find_arc_places(self.net.transitions[t], INPUT) for t in takers))
         return [p for p in self.full if p in inputs]
-
-
-class Walk:
-    """Follows a path of the graph, and undoes the sorting of the workers."""
-
-    def __init__(self, abstract: AbstractGraph) -> None:
-        self.abstract = abstract
-        self.firings: list[int] = []
-        self.transitions = np.arange(len(abstract.net.transitions))  # for which each one stands
-
-    def follow(self, arcs: Iterable[int]) -> None:
-        """Append the firings of some arcs."""
-        renamings = self.abstract.renamings
-        for arc in arcs:
-            budget.spend(5)
-            self.firings.append(int(self.transitions[self.abstract.graph.transition[arc]]))
-            new_indices = renamings.map_transitions(renamings.by_arc[arc])
-            self.transitions[new_indices] = self.transitions.copy()
 
 
 def describe_growth(places: Iterable[str]) -> str:
@@ -264,7 +265,7 @@ class Abstractions:
         detail = abstract.detail
         hiding = {p: abstract.full[p] for p in (*abstract.drained, *sorted(overflowing))}
         may_order = bool(abstract.is_contested.any()) and self._can_order(abstract)
-        if hiding and detail.n_raises < (1 if may_order else MAX_RAISES):
+        if hiding and detail.n_raises < (2 if may_order else MAX_RAISES):
             return detail.raise_caps(hiding)
         return replace(detail, is_ordered=True) if may_order else None
 
@@ -379,6 +380,11 @@ class Abstractions:
         if crowded := get_arrays(p for p in inside if most[index[p]] > 1):
             slow = {p for p in inside if get_array(p) in crowded}
             return replace(detail, slow_places=detail.slow_places | slow)
+        # A cap on a place that only lacks a structural bound would add many markings that cannot occur.
+        arrays = group_pairs((get_array(p), p) for p in abstract.drained if not detail.n_raises)
+        steady = [p for x in arrays.values() if not abstract.find_growth(x)[0].any() for p in x]
+        if steady:
+            return detail.raise_caps({p: abstract.full[p] for p in steady})
         hidden = find_hidden_counts(abstract.net, abstract.graph, abstract.caps, abstract.full)
         if hidden is None:
             return None

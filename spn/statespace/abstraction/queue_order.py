@@ -7,7 +7,7 @@ from dataclasses import replace
 import numpy as np
 
 from spn.core.arrays import Flags
-from spn.core.expr.nodes import ONE, Node, Tokens, conditional, constant
+from spn.core.expr.nodes import ONE, Node, Tokens, call, conditional, constant
 from spn.core.expr.symbols import ZERO, add_all, conjoin
 from spn.core.net.enabling import enabling_condition
 from spn.core.net.model import FLUSH, OUTPUT, Arc, Net, Place, Transition, transition_index
@@ -49,10 +49,8 @@ def can_add_ranks(net: Net) -> bool:
     queue = set(list_queue_places(net))
     for t in net.transitions:
         arcs = collect_arcs(net)[t.name]
-        taken = queue.intersection(arcs.inputs)
-        if taken and not (
-            len(taken) == 1 and arcs.inputs[min(taken)] == ONE and constant(t.weight)
-        ):
+        counts = [n for p, n in arcs.inputs.items() if p in queue]
+        if counts and not (constant(t.weight) and all(n == ONE for n in counts)):
             return False
         if not queue.isdisjoint(arcs.taken.keys() & arcs.outputs.keys()):
             return False
@@ -66,11 +64,12 @@ def add_ranks(net: Net) -> Net:
     """
     queue = list_queue_places(net)
     ranks = {p: Tokens(name_rank(p)) for p in queue}
-    takers = [
-        (t, find_fifo_inputs(net)[t.name][0])
-        for t in net.transitions
-        if t.name in find_fifo_inputs(net)
-    ]
+    queues = find_fifo_inputs(net)
+    takers = [t for t in net.transitions if t.name in queues]
+
+    def express_first(t: Transition) -> Node:
+        own = [ranks[p] for p in queues[t.name]]
+        return call("min", *own) if len(own) > 1 else own[0]
 
     def express_rank(t: Transition, p: str) -> Node | None:
         """Return the rank after a firing, unless that leaves it as it is."""
@@ -90,13 +89,13 @@ def add_ranks(net: Net) -> Net:
             if (rank := express_rank(t, p)) is not None:
                 arcs.append(Arc(kind=FLUSH, place=name_rank(p)))
                 arcs.append(Arc(kind=OUTPUT, place=name_rank(p), multiplicity=rank))
-        if t.name not in find_fifo_inputs(net):
+        if t.name not in queues:
             return replace(t, arcs=tuple(arcs))
-        (own,) = find_fifo_inputs(net)[t.name]
         conditions = [] if t.guard is None else [t.guard]
-        for u, p in takers:
-            if u.priority == t.priority and p != own:
-                conditions.append(~((ranks[p] < ranks[own]) & enabling_condition(u, net)))
+        for u in takers:
+            if u.priority == t.priority and queues[u.name] != queues[t.name]:
+                is_earlier = express_first(u) < express_first(t)
+                conditions.append(~(is_earlier & enabling_condition(u, net)))
         return replace(t, arcs=tuple(arcs), guard=conjoin(conditions))
 
     places = [replace(p, order=None) if p.name in ranks else p for p in net.places]

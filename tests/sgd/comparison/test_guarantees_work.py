@@ -8,7 +8,7 @@ import pytest
 
 import spn
 from spn.core import budget
-from spn.sgd.comparison import guarantees
+from spn.sgd.comparison import guarantees, scope
 from spn.solvers.verification import verdicts
 from spn.statespace.space import Limits
 
@@ -73,7 +73,7 @@ def test_ctrl_c_keeps_the_measures_and_the_decided_cells(monkeypatch):
         signal.raise_signal(signal.SIGINT)
         budget.check()
 
-    monkeypatch.setattr(guarantees, "needs_every_worker", press_ctrl_c)
+    monkeypatch.setattr(scope, "needs_every_worker", press_ctrl_c)
     previews = []
     handler = signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
