@@ -42,7 +42,7 @@ from spn.statespace.progress import find_components, find_timeouts, list_goals, 
 from spn.statespace.space import Graph
 
 if TYPE_CHECKING:
-    from spn.statespace.abstraction.graphs import AbstractGraph
+    from spn.statespace.abstraction.graph import AbstractGraph
 
 
 class FairCycles:

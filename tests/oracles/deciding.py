@@ -31,7 +31,7 @@ from spn.routes.gradients.flow import find_obstacle
 from spn.simulation.control import Control
 from spn.simulation.estimators.staleness import SimulationStoppedError, Simulator
 from spn.solvers.verification.single_size import SingleSize
-from spn.statespace.abstraction import graphs
+from spn.statespace.abstraction import search
 from spn.statespace.fair_cycles import FairCycles
 from spn.statespace.graph import explore_graph
 from spn.statespace.progress import add_stops, find_stalls, list_goals
@@ -115,16 +115,16 @@ def name_outcome(ages):
 def keep_all_orders():
     """Neither hasten stages nor lump workers."""
     stack = ExitStack()
-    stack.enter_context(patch.object(graphs, "find_stretches", lambda *_: []))
-    stack.enter_context(patch.object(graphs, "find_classes", lambda *_: []))
+    stack.enter_context(patch.object(search, "find_stretches", lambda *_: []))
+    stack.enter_context(patch.object(search, "find_classes", lambda *_: []))
     return stack
 
 
 def force_caps():
     """Cap every place, and never raise a cap for precision."""
     stack = ExitStack()
-    stack.enter_context(patch.object(graphs, "bounds", lambda _: SimpleNamespace(most={})))
-    stack.enter_context(patch.object(graphs.Abstractions, "refine", lambda *_: None))
+    stack.enter_context(patch.object(search, "bounds", lambda _: SimpleNamespace(most={})))
+    stack.enter_context(patch.object(search.Abstractions, "refine", lambda *_: None))
     return stack
 
 

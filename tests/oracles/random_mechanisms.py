@@ -2,9 +2,8 @@
 
 import random
 
-from tests.oracles.answers import list_offered_lines
-
 import spn
+from tests.oracles.answers import list_offered_lines
 
 DELAYS = ("exp(mean = 1)", "lognormal(mean = 3, cv = 2)", "uniform(1, 2)")
 

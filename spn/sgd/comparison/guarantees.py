@@ -26,6 +26,7 @@ from contextlib import suppress
 from dataclasses import replace
 from enum import Enum, auto
 from functools import cache, partial
+from itertools import zip_longest
 
 from spn.core import budget
 from spn.core.display import ResultBlock
@@ -68,6 +69,7 @@ from spn.solvers.verification.verdicts import (
 )
 
 NOT_DECLARED = "not declared"
+DEADLOCK_FREE = "deadlock-free"
 CAN_CONTINUE = "can continue"
 STALENESS = "max staleness"
 SURVIVED = "stopped workers survived"
@@ -75,6 +77,7 @@ SURVIVED = "stopped workers survived"
 # values leave more cells undecided.
 WORK = 10_000_000  # for all cells of one model
 FIRST_PROOFS_SHARE = 0.5  # of that, after which a large graph is explored
+FIRST_GRAPH_SHARE = 0.8  # which leaves some to find a deadlock by simulation
 MAX_QUICK_WORK = 2_500_000  # about twice what the longest proof in the library takes
 MAX_SMALL_WORK = 700_000  # for a small size, or a graph that is quicker than a proof
 QUICK_STAGE_SHARE = 0.9  # of a quick attempt, in which usually only one stage needs much work
@@ -84,7 +87,7 @@ SMALL_SIZES = (2, 3)  # are checked if there is no proof for all sizes
 _QUICK_TECHNIQUES = ~(
     Technique.ABSTRACT_GRAPH | Technique.FULL_GRAPH | Technique.TIMING | Technique.LAST_SMT
 )
-_EXPLORING_TECHNIQUES = Technique.UNFOLDING | Technique.ABSTRACT_GRAPH
+_EXPLORING_TECHNIQUES = Technique.STRUCTURE | Technique.UNFOLDING | Technique.ABSTRACT_GRAPH
 _ALL = pair_text("all ", "all~")
 LEGEND = (
     "N is the number of workers. The guarantees hold for any delays, with other parameters as given. "
@@ -98,7 +101,7 @@ _NOT_ATTEMPTED = Finding(UNDECIDED, limit="interrupt")
 Question = Callable[[Scope], Finding]
 # The heading of each column, with the claim that it reports.
 _COLUMNS: dict[str, tuple[str, Question]] = {
-    "deadlock-free": ("deadlock_free", lambda scope: scope.check_claim("deadlock_free")),
+    DEADLOCK_FREE: ("deadlock_free", lambda scope: scope.check_claim("deadlock_free")),
     CAN_CONTINUE: ("progress", lambda scope: scope.check_claim("progress")),
     STALENESS: ("max_staleness", Scope.limit_staleness),
     SURVIVED: ("survives", Scope.count_survived),
@@ -268,6 +271,10 @@ class _Row:
     def list_explorable_attempts(self) -> Attempts:
         """List those of :meth:`list_own_attempts` that the abstract graph can decide."""
         return [x for x in self.list_own_attempts() if self._is_explorable(x[0])]
+
+    def list_basic_attempts(self) -> Attempts:
+        """List those of :meth:`list_own_attempts` that need no larger graph than the net's own."""
+        return [x for x in self.list_own_attempts() if x[0] in (DEADLOCK_FREE, CAN_CONTINUE)]
 
     def _is_explorable(self, heading: str) -> bool:
         return self._questions[heading][0] in (claim for claim, _ in _COLUMNS.values())
@@ -466,6 +473,8 @@ _ROUNDS = (
     (_Row.list_small_attempts, _Effort.GLANCING, 1),
     (_Row.list_declared_attempts, _Effort.QUICK, FIRST_PROOFS_SHARE),
     (_Row.list_column_attempts, _Effort.QUICK, FIRST_PROOFS_SHARE),
+    (_Row.list_basic_attempts, _Effort.EXPLORING, FIRST_GRAPH_SHARE),
+    (_Row.list_basic_attempts, _Effort.FULL, 1),
     (_Row.list_explorable_attempts, _Effort.EXPLORING, 1),
     (_Row.list_unsettled_small_attempts, _Effort.QUICK, 1),
     (_Row.list_declared_attempts, _Effort.QUICK, 1),
@@ -476,11 +485,13 @@ _ROUNDS = (
 
 
 def _make_attempts(rows: Sequence[_Row]) -> None:
-    """Run all rounds. Each begins with the models that have cost least."""
+    """Run all rounds. The models take turns, beginning with those that have cost least."""
     for list_attempts, effort, share in _ROUNDS:
-        for row in sorted(rows, key=lambda row: row.spent):
-            for heading, extent in list_attempts(row):
-                row.attempt(heading, extent, effort, share)
+        cheapest = sorted(rows, key=lambda row: row.spent)
+        for turn in zip_longest(*map(list_attempts, cheapest)):
+            for row, attempt in zip(cheapest, turn, strict=True):
+                if attempt:
+                    row.attempt(*attempt, effort, share)
     for row in rows:
         row.observe_staleness()
 

@@ -32,7 +32,8 @@ from spn.solvers.verification.stamp_product import (
     follow_stamp,
 )
 from spn.solvers.verification.stamp_replay import PathReplay
-from spn.statespace.abstraction.graphs import AbstractGraph, Abstractions, Detail, describe_growth
+from spn.statespace.abstraction.graph import AbstractGraph, Detail, describe_growth
+from spn.statespace.abstraction.search import Abstractions
 from spn.statespace.components import find_path, reaching, strong_components
 
 UNKNOWN_ORDER = (

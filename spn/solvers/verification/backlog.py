@@ -19,7 +19,7 @@ from spn.routes.gradients.kinship import Kinship
 from spn.routes.gradients.route import GradientFlow
 from spn.solvers.verification.stale_run import Part, StaleRun
 from spn.solvers.verification.stamp_replay import Replay
-from spn.statespace.abstraction.graphs import AbstractGraph
+from spn.statespace.abstraction.graph import AbstractGraph
 from spn.statespace.abstraction.walks import Walk, find_cycle_arcs, find_walk
 from spn.statespace.components import reaching
 from spn.statespace.progress import select_arcs

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
-from itertools import groupby
+from itertools import batched, groupby
 
 from spn.core.expr.nodes import Binary, BinaryOp, Node, places_of
 from spn.core.model import Property
@@ -21,11 +21,13 @@ from spn.core.net.model import (
     name_tokens,
     transition_index,
 )
+from spn.core.net.names import get_array
 from spn.solvers.verification.stale_run import StaleRun
 from spn.solvers.verification.staleness import EXCESS
 
 MAX_LINES = 12  # of each part
 MAX_NAMES = 8  # in a line
+MAX_ITEMS = 5  # in a line, of names with counts
 
 
 def narrate(net: Net, p: Property, firings: Sequence[str], marking: Marking) -> list[str]:
@@ -49,13 +51,36 @@ def narrate_staleness(net: Net, run: StaleRun, repetitions: int) -> list[str]:
     """Describe a run that ends by applying an old gradient."""
     lines = []
     for part, times in run.list_parts(repetitions):
-        names = [net.transitions[t].name for t in part.firings]
         count = "once" if times == 1 else f"{times:,} times"
         lines.append(f"{part.heading} ({count}):" if part.further else f"{part.heading}:")
-        lines += (f"  {x}" for x in _abridge(list(_describe_run(net, names)), MAX_LINES))
+        names = [net.transitions[t].name for t in part.firings]
+        items = _summarize(_select_visible(net, names, net.roles.read + net.roles.update))
+        rows = (", ".join(batch) for batch in batched(items, MAX_ITEMS, strict=False))
+        lines += ("  " + ",\n  ".join(rows)).splitlines()
     least = "at least " if run.further_updates else ""
     staleness = run.updates + repetitions * run.further_updates
     return [*lines, f"Now a gradient has been applied with a staleness of {least}{staleness:,}."]
+
+
+def _summarize(firings: Sequence[str]) -> list[str]:
+    """List some firings in order, with those of one array together, or else count them by array."""
+    groups = [list(names) for _, names in groupby(firings, get_array)]
+    if len(groups) > MAX_LINES:
+        counts = Counter(map(get_array, firings))
+        first, *others = (f"{n:,} × {array}" for array, n in counts.items())
+        return [f"in all {first}", *others]
+    return [x[0] if len(x) == 1 else f"{len(x):,} × {get_array(x[0])}" for x in groups]
+
+
+def _select_visible(net: Net, firings: Sequence[str], kept: Sequence[str] = ()) -> Sequence[str]:
+    """Leave out what happens within components, unless it is `kept` or nothing else happens."""
+    visible = {
+        t.name
+        for t in net.transitions
+        if "." not in t.name or any("." not in a.place for a in t.arcs)
+    }
+    visible.update(kept)
+    return [name for name in firings if name in visible] or firings
 
 
 def _abridge(items: list[str], limit: int) -> list[str]:
@@ -66,12 +91,7 @@ def _abridge(items: list[str], limit: int) -> list[str]:
 
 def _describe_run(net: Net, firings: Sequence[str]) -> Iterator[str]:
     """Yield the turns of the replicas, or a tally if there are many. Omit what is within components."""
-    visible = {
-        t.name
-        for t in net.transitions
-        if "." not in t.name or any("." not in a.place for a in t.arcs)
-    }
-    shown = [name for name in firings if name in visible] or firings
+    shown = _select_visible(net, firings)
     start = shown[: MAX_LINES * MAX_NAMES + 1]  # A longer run is always tallied.
     stretches = [list(names) for _, names in groupby(start, _find_replica)]
     if len(stretches) <= MAX_LINES and all(len(names) <= MAX_NAMES for names in stretches):

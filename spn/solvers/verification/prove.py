@@ -57,6 +57,8 @@ class Proofs(Tabular):
     def _summarize(self, proof: Verdict) -> str:
         if proof and self.for_all:
             return f"proved for all {join_names(self.for_all)}"
+        if proof.holds is None and proof.story:
+            return "undecided; fails with some delays"
         return f"refuted for {format_sizes([proof.size])}" if proof.size else proof.verdict
 
     def __iter__(self) -> Iterator[str]:

@@ -24,7 +24,8 @@ from spn.solvers.verification.ages import Ages, narrow_ages
 from spn.solvers.verification.narration import narrate, narrate_staleness
 from spn.solvers.verification.properties import check_runs, get_count
 from spn.solvers.verification.stale_run import StaleRun
-from spn.statespace.abstraction.graphs import AbstractGraph, Abstractions, Detail
+from spn.statespace.abstraction.graph import AbstractGraph, Detail
+from spn.statespace.abstraction.search import Abstractions
 from spn.statespace.abstraction.walks import Walk
 from spn.statespace.fair_cycles import FairCycles
 from spn.statespace.progress import describe_recurrence, describe_stall, find_stalls, list_goals
@@ -214,5 +215,5 @@ def _apply_delays(net: Net, verdict: Verdict, *, may_schedule: bool) -> Verdict:
         return replace(verdict, holds=False)
     if may_schedule and verdict.firings and is_schedulable(net, verdict.firings):
         return replace(verdict, holds=False, reason=verdict.reason + IN_TIMED_RUN)
-    reason = f"with some delays {verdict.reason}, but the model's own may exclude this run"
+    reason = f"with some delays, {verdict.reason}; the model's own may exclude this run"
     return replace(verdict, reason=reason)

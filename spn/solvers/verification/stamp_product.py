@@ -21,7 +21,7 @@ from spn.core.net.model import Timed, place_index, transition_index
 from spn.routes.arcs import collect_arcs
 from spn.routes.gradients.moves import Mark, Move, StampMoves
 from spn.routes.gradients.route import GradientFlow
-from spn.statespace.abstraction.graphs import AbstractGraph
+from spn.statespace.abstraction.graph import AbstractGraph
 from spn.statespace.abstraction.renaming import classify_rows
 from spn.statespace.batch import ClockCounter
 from spn.statespace.interruptions import find_shortages

@@ -19,7 +19,7 @@ from spn.routes.gradients.route import GradientFlow
 from spn.routes.gradients.rules import StampRules
 from spn.solvers.verification.stale_run import Part, StaleRun
 from spn.solvers.verification.stamp_product import StampProduct
-from spn.statespace.abstraction.graphs import AbstractGraph
+from spn.statespace.abstraction.graph import AbstractGraph
 from spn.statespace.abstraction.walks import Walk
 from spn.statespace.properties import COMPILE_WORK
 

@@ -9,7 +9,8 @@ Four steps reduce it, and keep what is needed for deadlock, progress, survival a
 4. :mod:`spn.structural.replicas.symmetry` finds the workers that can change places. The kernel sorts
    them in each marking, and ``renaming`` says who has become who.
 
-``graphs`` applies these steps, and is the entry point. If a question stays open, it raises the caps,
+``search`` applies these steps, and is the entry point. Its result is in ``graph``, and ``walks`` turns
+paths into runs. If a question stays open, it raises the caps,
 and lets ``queue_order`` add the order of arrival in a shared queue, which markings otherwise ignore.
 docs/theory/structure.md gives the arguments.
 """

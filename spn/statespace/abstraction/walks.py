@@ -14,7 +14,7 @@ from spn.statespace.progress import find_components
 from spn.statespace.space import Graph
 
 if TYPE_CHECKING:
-    from spn.statespace.abstraction.graphs import AbstractGraph
+    from spn.statespace.abstraction.graph import AbstractGraph
 
 
 def find_walk(graph: Graph, usable: Flags, start: int, goal: Flags) -> Ints | None:
