@@ -53,6 +53,9 @@ class FairCycles:
         self.graph = graph
         self.abstract = abstract
         self._allowed = ~select_arcs(net, graph, net.roles.fault)
+        self._orbits = (
+            abstract.symmetry.label_transitions() if abstract else np.arange(len(net.transitions))
+        )
         self._found: dict[frozenset[str], list[Transition]] = {}
 
     def list_recurring(self, goal: frozenset[str]) -> list[Transition]:
@@ -60,11 +63,9 @@ class FairCycles:
         if goal not in self._found:
             inside, count, label = self._find_candidates(goal, self.graph.vanishing)
             inside = self._remove_unfair(inside, count, label)
-            fired = np.bincount(self.graph.transition[inside], minlength=len(self.net.transitions))
-            if self.abstract:  # Each stands for the same transition of all equal workers.
-                orbits = self.abstract.symmetry.label_transitions()
-                fired = np.isin(orbits, orbits[fired > 0])
-            self._found[goal] = [self.net.transitions[i] for i in np.flatnonzero(fired)]
+            # Each stands for the same transition of all equal workers.
+            is_fired = np.isin(self._orbits, self._orbits[self.graph.transition[inside]])
+            self._found[goal] = [self.net.transitions[i] for i in np.flatnonzero(is_fired)]
         return self._found[goal]
 
     def may_stall(self) -> bool:
@@ -146,14 +147,11 @@ class FairCycles:
     def _remove_unfair(self, inside: Flags, count: int, label: Ints) -> Flags:
         """Leave out the components in which one clock would run for ever."""
         graph = self.graph
-        orbits = np.arange(len(self.net.transitions))
-        if self.abstract:
-            orbits = self.abstract.symmetry.label_transitions()
         timed = index_timed_transitions(self.net)
         reliable = (i for i, t in timed.items() if self._is_reliable(t))
         takes_time = np.bincount(label[~graph.vanishing], minlength=count) > 0
         component = label[graph.source]
-        for orbit in group_pairs((orbits[i], i) for i in reliable).values():
+        for orbit in group_pairs((self._orbits[i], i) for i in reliable).values():
             if not inside.any():
                 break
             may_end = np.transpose([self._find_clock_ends(i, inside) for i in orbit])
@@ -198,7 +196,7 @@ class FairCycles:
         assert self.abstract is not None
         renamings = self.abstract.renamings
         n = len(orbit)
-        budget.spend(20 + n * (np.count_nonzero(arcs) + len(may_end)) // 30)
+        budget.spend(20 + n * (int(np.count_nonzero(arcs)) + len(may_end)) // 30)
         numbers, rows = np.unique(renamings.by_arc[arcs], return_inverse=True)
         positions = number_members(np.array(orbit), len(self.net.transitions))
         images = np.array([renamings.map_transitions(k)[orbit] for k in numbers], np.int64)

@@ -71,7 +71,12 @@ def draw_net(family, seed):
         return aged_workers.load_model(m, "").net.unfold(), (right, right)
     if family == "counted":
         text = mechanisms.write_mechanism(seed)
-        net = parse_with_answers(text, signals=mechanisms.SIGNALS, starts=["read"]).net.unfold()
+        answers = {
+            "signals": mechanisms.SIGNALS,
+            "starts": ["read"],
+            "cancelled": ["ready", "waiting"],
+        }
+        net = parse_with_answers(text, **answers).net.unfold()
         return net, count_largest_age(net)
     write = getattr(random_mechanisms, f"write_{family.replace('pipelines', 'pipeline')}")
     return random_mechanisms.parse_with_any_answers(write(seed), seed).net.unfold(), (0, math.inf)
@@ -163,7 +168,7 @@ def check_run(net, verdict):
         marking = semantics.fire(rules, t, marking)
         for k, times in arrivals.items():
             del times[: max(0, len(times) - marking[k])]
-            times += [number] * (marking[k] - len(times))
+            times.extend([number] * (marking[k] - len(times)))
 
 
 def check_continuation(net, claim, stops, tally):
@@ -235,7 +240,7 @@ def count_largest_age(net, ceiling=5, max_markings=4_000):
         for t in semantics.may_fire(rules, marking):
             if (name := net.transitions[t].name).startswith("accept"):
                 largest = max(largest, marking[names.index(name.replace("accept", "age"))])
-            after = tuple(map(min, semantics.fire(rules, t, marking), caps))
+            after = tuple(map(min, semantics.fire(rules, t, marking), caps, strict=True))
             if after not in seen:
                 seen.add(after)
                 pending.append(after)

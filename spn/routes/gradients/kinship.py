@@ -6,6 +6,7 @@ token may be blank, and that any two tokens may have the same stamps.
 
 from __future__ import annotations
 
+from fractions import Fraction
 from functools import cached_property
 
 from spn.core import budget
@@ -67,11 +68,8 @@ class Kinship:
         moved = {p for p in arcs.flushed if q in graph.moves.get((t, p), ())}
         if not moved <= stamped:
             return False
-        if (
-            moved
-            and moved.isdisjoint(arcs.inputs)
-            and linear_form(arcs.outputs[q]) == (dict.fromkeys(moved, 1), 0)
-        ):
+        only_moved = dict.fromkeys(moved, Fraction(1)), Fraction(0)
+        if moved and moved.isdisjoint(arcs.inputs) and linear_form(arcs.outputs[q]) == only_moved:
             return True
         if q not in graph.list_stamped_outputs(t):
             return False

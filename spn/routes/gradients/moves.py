@@ -53,7 +53,7 @@ FOREIGN = 4
 # When the reads were made. The others are older, so a gradient that joins them has the marked age.
 MARKED = -1
 OTHER = -2
-FIRING_WORK = 25
+FIRING_WORK = 40
 TOKEN_WORK = 1
 
 
@@ -89,9 +89,9 @@ class Choices:
         self.picks: list[int] = []
         self.is_likely = True
 
-    def pick(self, n: int) -> int:
-        """Make a free choice among n options."""
-        self.picks.append(self._choose(n))
+    def pick(self, options: Sequence[int]) -> int:
+        """Make a free choice."""
+        self.picks.append(options[self._choose(len(options))])
         return self.picks[-1]
 
     def guess(self, n: int) -> int:
@@ -131,10 +131,12 @@ class StampMoves:
         self._arcs = collect_arcs(self.net)
         self._choices = Choices()
         marking = initial_marking(self.net)
-        self.rules = StampRules(flow, compiled, marking, self._choices.pick)
+        self.rules = StampRules(flow, compiled, marking, self._pick_position)
         self.rules.kernel.oracle = self
         self._n_firings = 0
-        self._tokens: dict[int, _Token] = {}
+        # The state of one firing.
+        self._tokens: dict[int, _Token] = {}  # by the id of their stamps
+        self._marked: set[int] | None = None  # their positions, if single tokens are taken
 
     def list_targets(self, read: str) -> list[str]:
         """List the gradient places whose parameters may apply the gradient of a read."""
@@ -225,6 +227,7 @@ class StampMoves:
         }
         sizes = dict(counts)
         self._tokens = {}
+        self._marked = set()
         for p in carriers:
             own = [x for x in marks or () if x.place == self._index[p]]
             if any(x.position >= counts[p] + (counts[p] == self.caps.get(p)) for x in own):
@@ -237,7 +240,8 @@ class StampMoves:
         choices = self._choices
         is_hidden = self._hides_outputs(t, counts)
         # Each gradient that a start makes from the marked stamp is followed by itself.
-        for stamp, new in ({read: []} | found).items():
+        found.setdefault(read, [])
+        for stamp, new in found.items():
             kept = others if stamp is read else []
             is_lost = len({x[:2] for x in new}) < len(new) or (is_hidden and bool(new))
             result = None if is_lost else tuple(sorted(kept + new))
@@ -257,6 +261,8 @@ class StampMoves:
             size += is_late + self._choices.guess(1 + self._count_telling(t, p))
             if is_late:
                 by_position[count + self._choices.guess(size - count)] = by_position.pop(count)
+        if self._marked is not None:
+            self._marked.update(by_position)
         tokens = []
         for position in range(size):
             if is_marked := position in by_position:
@@ -308,17 +314,36 @@ class StampMoves:
         needs = {
             p: int(evaluate(x, sizes)) for p, x in arcs.inputs.items() if p in self.graph.carriers
         }
-        served = [sizes[p] // n for p, n in needs.items() if n]
-        rank = self._choices.pick(int(min(self.count_clocks(t, counts), max(served, default=1))))
+        if max(needs.values(), default=0) > 1:
+            self._marked = None
+        served = max((sizes[p] // n for p, n in needs.items() if n), default=1)
+        rank = self._pick_position(int(min(self.count_clocks(t, counts), served)))
         for p, n in needs.items():
             departures = None
             if p in self._shuffled and n < sizes[p] and self._choices.guess(2):
                 departures = deque(
-                    (self._n_firings, self._choices.guess(sizes[p] - k)) for k in range(n)
+                    (self._n_firings, self._guess_departure(sizes[p] - k)) for k in range(n)
                 )
             self.rules.carriers[p].departures = departures
         self.rules.kernel.set_counts((self._index[p], n) for p, n in sizes.items())
         self.rules.follow(encode_firing(transition_index(self.net)[t], self._n_firings, rank))
+
+    def _list_positions(self, n_tokens: int) -> Sequence[int]:
+        """List the tokens to try. Those between two marked ones are all alike."""
+        if self._marked is None:
+            return range(n_tokens)
+        return sorted(k for k in {0, *self._marked, *(k + 1 for k in self._marked)} if k < n_tokens)
+
+    def _pick_position(self, n_tokens: int) -> int:
+        return self._choices.pick(self._list_positions(n_tokens))
+
+    def _guess_departure(self, n_tokens: int) -> int:
+        positions = self._list_positions(n_tokens)
+        if n_tokens - 1 in (
+            self._marked or ()
+        ):  # The last token takes the place of the one that leaves.
+            positions = range(n_tokens)
+        return positions[self._choices.guess(len(positions))]
 
     @cached_property
     def _shuffled(self) -> set[str]:

@@ -219,9 +219,13 @@ class _Row:
         if earlier and not finding.is_decided:
             if earlier.is_decided:
                 return
-            is_explored = extent is _Extent.OWN and earlier.obstacle  # That attempt knows best.
-            obstacle = earlier.obstacle if is_explored else finding.obstacle or earlier.obstacle
-            finding = replace(finding, obstacle=obstacle)
+            obstacle = finding.obstacle or earlier.obstacle
+            if extent is _Extent.OWN:  # The first is that of the graph, which needs the least.
+                obstacle = earlier.obstacle or obstacle
+            is_silent = not (finding.obstacle or finding.limit)
+            finding = replace(
+                finding, obstacle=obstacle, limit=earlier.limit if is_silent else finding.limit
+            )
         self._findings[heading][extent] = finding
 
     def observe_staleness(self) -> None:
@@ -491,7 +495,8 @@ def _make_attempts(rows: Sequence[_Row]) -> None:
         for turn in zip_longest(*map(list_attempts, cheapest)):
             for row, attempt in zip(cheapest, turn, strict=True):
                 if attempt:
-                    row.attempt(*attempt, effort, share)
+                    heading, extent = attempt
+                    row.attempt(heading, extent, effort, share)
     for row in rows:
         row.observe_staleness()
 

@@ -207,13 +207,17 @@ class Scope:
         """Return "unbounded", or the least limit on staleness that can be proved."""
         if find_question(self.model.net.compact):
             return _describe_undecided(self._decide("max_staleness", ZERO))
+        if self.names:
+            return self._guess_staleness()
         explored = Finding(UNDECIDED)
-        if not self.names and Technique.ABSTRACT_GRAPH in self._techniques:
+        if Technique.ABSTRACT_GRAPH in self._techniques:
             explored = self._explore_staleness()
-        if explored.is_decided or not self._may_prove:
-            return explored
-        guessed = self._guess_staleness()
-        return guessed if guessed.is_decided or explored == Finding(UNDECIDED) else explored
+        # What stops a proof from invariants is no reason, since the graph does not need one.
+        with suppress(UnsupportedError):
+            if not explored.is_decided and self._may_prove:
+                guessed = self._guess_staleness()
+                return guessed if guessed.is_decided else explored
+        return explored
 
     def _explore_staleness(self) -> Finding:
         """Read the largest staleness of a single net from its abstract graph."""

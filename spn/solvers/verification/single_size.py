@@ -35,6 +35,7 @@ from spn.statespace.witness import is_schedulable
 from spn.structural.token_identity import find_distinct_tokens
 
 MAX_SHOWN = 100_000  # firings of a run that a verdict lists
+SHORTEST = 1_000  # markings that are searched for a shortest run, before any is simulated
 RUNS_WORK = 100_000
 RUN_COMPILING_WORK = 1_500  # per transition, for the few nets that these runs need
 _PROGRESS = Property(name="", claim="progress")
@@ -111,8 +112,9 @@ class SingleSize:
             while detail:
                 for abstract in abstractions.explore(detail):
                     ends = _find_ends(abstract, p.claim)
+                    is_large = not abstract.is_complete and len(abstract.graph.vanishing) > SHORTEST
                     refutation = _refute(abstract, p, ends)
-                    if refutation is None and may_simulate and not abstract.is_complete:
+                    if refutation is None and may_simulate and is_large:
                         refutation = _refute_by_runs(abstract.original)
                         may_simulate = False
                     if refutation is not None:

@@ -97,7 +97,7 @@ def choose_caps(net: Net, places: Collection[str], least: Mapping[str, int]) -> 
                 raise_caps(names, threshold + 1)
         counts = [(a.place, a.multiplicity) for a in t.arcs if a.kind not in (OUTPUT, FLUSH)]
         for place, count in (*counts, *collect_arcs(net)[t.name].inputs.items()):
-            raise_caps([place], (constant(count) or 0) + 1)
+            raise_caps([place], float(constant(count) or 0) + 1)
     outputs = [a for t in net.transitions for a in t.arcs if a.kind is OUTPUT and a.place in places]
     handovers = [
         (a.multiplicity, get_array(a.place)) for a in outputs if linear_form(a.multiplicity)
@@ -119,8 +119,10 @@ def _list_thresholds(expression: Node) -> Iterator[tuple[Collection[str], float]
             weights, offset = form
             yield from (([p], float(abs(offset / w))) for p, w in weights.items() if w)
         else:
-            numbers = (abs(x.value) for x in (test.left, test.right) if isinstance(x, Number))
-            yield places_of(test), float(max(filter(math.isfinite, numbers), default=0))
+            numbers = [
+                float(abs(x.value)) for x in (test.left, test.right) if isinstance(x, Number)
+            ]
+            yield places_of(test), max((x for x in numbers if x < math.inf), default=0)
 
 
 def find_hidden_counts(

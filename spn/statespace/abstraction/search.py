@@ -37,7 +37,7 @@ from spn.structural.version_counters import count_ages
 # These are judgements, which affect only how much is decided, and how soon.
 MAX_RAISES = 3
 RETRY_FACTOR = 2  # on the work, before a search that has run out is begun again
-PREFIXES = (2_000, 30_000)  # markings after which the unfinished graph is examined
+PREFIXES = (100, 2_000, 30_000)  # markings after which the unfinished graph is examined
 
 
 @dataclass(slots=True)
@@ -203,9 +203,9 @@ class Abstractions:
         except budget.WorkLimitError:
             raise
         except LimitExceededError:
-            raise UnsupportedError(
-                f"it has more than {search.count - 1:,} markings", "try fewer workers"
-            ) from None
+            count = min(search.count, self.limits.states)
+            reason = f"there are more than {count:,} markings, even with equal workers merged"
+            raise UnsupportedError(reason, "try fewer workers or tokens") from None
         except SpnError as error:  # The net itself need not reach that marking.
             raise UnsupportedError(error.diagnostics[0].message) from None
 

@@ -226,4 +226,4 @@ def _describe_expression(node: Node, rename: Callable[[str, str], str]) -> Hasha
 def _get_operator(node: Node) -> Hashable:
     if isinstance(node, Unary | Binary):
         return node.op
-    return node.function if isinstance(node, Call) else type(node)
+    return node.function if isinstance(node, Call) else type(node).__name__
