@@ -121,6 +121,7 @@ nav:
       - theory/server-links.md
       - theory/semantics.md
       - theory/structure.md
+      - theory/one-size.md
       - theory/numerics.md
       - theory/general-delays.md
       - theory/simulation.md

@@ -379,8 +379,11 @@ class ProofSearch(Exploration):
         """Store a verdict, keeping what earlier stages found about the untimed net and timeouts."""
         if i not in pending:
             return
-        if verdict.holds is None and self._verdicts[i].story:  # A run says more than a reason.
-            return
+        if story := self._verdicts[i].story:  # It fails with some delays.
+            if verdict.holds is None:
+                return
+            if verdict.holds is False and verdict.marking is None:
+                verdict = replace(verdict, story=("This run may need other delays.", *story))
         if verdict.untimed is None:
             verdict = replace(verdict, untimed=self._verdicts[i].untimed)
         if verdict.holds is None and not verdict.timeouts:

@@ -12,5 +12,5 @@ Four steps reduce it, and keep what is needed for deadlock, progress, survival a
 ``search`` applies these steps, and is the entry point. Its result is in ``graph``, and ``walks`` turns
 paths into runs. If a question stays open, it raises the caps,
 and lets ``queue_order`` add the order of arrival in a shared queue, which markings otherwise ignore.
-docs/theory/structure.md gives the arguments.
+docs/theory/one-size.md gives the arguments.
 """
