@@ -34,6 +34,7 @@ from spn.solvers.verification.stamp_product import (
 from spn.solvers.verification.stamp_replay import PathReplay
 from spn.statespace.abstraction.graph import AbstractGraph, Detail, describe_growth
 from spn.statespace.abstraction.search import Abstractions
+from spn.statespace.abstraction.walks import find_walk
 from spn.statespace.components import find_path, reaching, strong_components
 
 UNKNOWN_ORDER = (
@@ -79,7 +80,10 @@ def narrow_ages(net: Net, abstractions: Abstractions, ages: Ages) -> Iterator[Ag
                 if abstract.is_complete:
                     ages = replace(ages, high=min(ages.high, paths.limit_staleness()))
                     yield ages
-                if ages.high and (run := _find_oldest(flow, abstract, paths, ages)):
+                known = ages.low if ages.run else -1
+                if ages.high and (
+                    run := _find_older(flow, abstract, paths, known, abstract.is_real)
+                ):
                     ages = replace(ages, low=run.staleness, run=run)
                     yield ages
                 if ages.low < ages.high == math.inf and (run := find_backlog(flow, abstract)):
@@ -98,21 +102,36 @@ def narrow_ages(net: Net, abstractions: Abstractions, ages: Ages) -> Iterator[Ag
         yield replace(ages, obstacle=str(error))
 
 
-def _find_oldest(
-    flow: GradientFlow, abstract: AbstractGraph, paths: _Paths, known: Ages
+def find_timely_run(net: Net, abstractions: Abstractions, limit: int) -> StaleRun | None:
+    """Return a run that the net's own delays allow and that exceeds a limit, if a known graph has one."""
+    flow = trace_gradients(net)
+    for abstract in abstractions.list_known():
+        if not abstract.is_timely.any():
+            continue
+        if run := find_backlog(flow, abstract, abstract.is_timely):
+            return run
+        paths = _Paths(follow_stamp(flow, abstract))
+        if run := _find_older(flow, abstract, paths, limit, abstract.is_real & abstract.is_timely):
+            return run
+    return None
+
+
+def _find_older(
+    flow: GradientFlow, abstract: AbstractGraph, paths: _Paths, limit: float, arcs: Flags
 ) -> StaleRun | None:
-    """Return a confirmed run with an older gradient than is known, if the product has one."""
+    """Return a confirmed run of some arcs of the graph whose staleness exceeds a limit, if any."""
     product = paths.product
     is_likely = np.array([step.is_likely for step in product.steps], dtype=bool)
-    usable = is_likely[product.step] & abstract.is_real[product.arc]
-    likely = paths
-    if not (usable.all() and abstract.is_real.all()):
-        likely = _Paths(product, usable, abstract.is_reached[product.starts])
-    if likely.longest <= (known.low if known.run else -1):
+    usable = is_likely[product.step] & arcs[product.arc]
+    if not (usable.all() and arcs.all()):
+        paths = _Paths(product, usable, abstract.find_reached(arcs)[product.starts])
+    if paths.longest <= limit:
         return None
-    start, *parts = likely.find_longest()
-    marking = product.starts[start[0]]
-    return PathReplay(flow, abstract, product).confirm(marking, *parts)
+    start, *parts = paths.find_longest()
+    is_start = np.arange(len(abstract.graph.vanishing)) == product.starts[start[0]]
+    prefix = find_walk(abstract.graph, arcs, 0, is_start)
+    assert prefix is not None
+    return PathReplay(flow, abstract, product).confirm(prefix, *parts)
 
 
 class _Paths:

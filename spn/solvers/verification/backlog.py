@@ -27,21 +27,25 @@ from spn.statespace.progress import select_arcs
 REPLAYED = 10  # repetitions, beyond those that drain the tokens of the first part
 
 
-def find_backlog(flow: GradientFlow, abstract: AbstractGraph) -> StaleRun | None:
-    """Return a confirmed run that fills and drains a queue of all workers, if the graph has one."""
+def find_backlog(
+    flow: GradientFlow, abstract: AbstractGraph, allowed: Flags | bool = True
+) -> StaleRun | None:
+    """Return a confirmed run of `allowed` arcs that fills and drains a queue of all workers, if any."""
     orbits = abstract.symmetry.label_places()
     for queue in abstract.drained:
         is_shared = np.count_nonzero(orbits == orbits[place_index(abstract.net)[queue]]) == 1
         # Every token must be a finished gradient, or the updates could come to apply nothing.
         is_finished = (queue, False) not in flow.graph.stages
         if is_shared and is_finished and queue in Kinship(flow.graph).always_stamped:
-            paths = _find_paths(flow, abstract, queue)
+            paths = _find_paths(flow, abstract, queue, allowed)
             if paths and (run := _confirm(flow, abstract, queue, paths)):
                 return run
     return None
 
 
-def _find_paths(flow: GradientFlow, abstract: AbstractGraph, queue: str) -> list[Ints] | None:
+def _find_paths(
+    flow: GradientFlow, abstract: AbstractGraph, queue: str, allowed: Flags | bool
+) -> list[Ints] | None:
     """Return the arcs to a cycle that fills the queue, that cycle, and the same for one that drains it."""
     net = abstract.net
     graph = abstract.graph
@@ -52,23 +56,26 @@ def _find_paths(flow: GradientFlow, abstract: AbstractGraph, queue: str) -> list
         inputs = arcs[t].inputs
         return inputs.keys() & abstract.drained == {queue} and bool(constant(inputs[queue]))
 
+    real = abstract.is_real & allowed
     takers = find_consumers(net)[queue]
     is_taken = select_arcs(net, graph, takers)
     is_full = graph.markings.column(place_index(net)[queue]) == abstract.full[queue]
     # With enough tokens, an arc that leaves the queue full is real too.
     regular = [t for t in takers if queue not in arcs[t].flushed and takes_only_queue(t)]
-    stays_full = select_arcs(net, graph, regular) & abstract.is_in_order & is_full[graph.target]
-    usable = is_full[graph.source] & np.where(is_taken, stays_full, abstract.is_real)
+    stays_full = (
+        select_arcs(net, graph, regular) & abstract.is_in_order & allowed & is_full[graph.target]
+    )
+    usable = is_full[graph.source] & np.where(is_taken, stays_full, real)
     drains = usable & ~select_arcs(net, graph, [*flow.graph.reads, *find_producers(net)[queue]])
     drains = find_cycle_arcs(graph, drains)
     is_update = drains & select_arcs(net, graph, flow.graph.updates)
     goal = _mark(len(is_full), graph.source[is_update])
     can_drain = reaching(graph.source[usable], graph.target[usable], goal, is_full)
-    fills, cycles = abstract.find_growth([queue])
-    fills &= (can_drain & abstract.is_reached)[graph.source]
+    fills, cycles = abstract.find_growth([queue], real)
+    fills &= (can_drain & abstract.find_reached(real))[graph.source]
     if not fills.any():
         return None
-    before, fill = _find_lasso(abstract, 0, abstract.is_real, fills, cycles)
+    before, fill = _find_lasso(abstract, 0, real, fills, cycles)
     return [before, fill, *_find_lasso(abstract, graph.source[fill[0]], usable, is_update, drains)]
 
 

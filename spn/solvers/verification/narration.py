@@ -27,7 +27,7 @@ from spn.solvers.verification.staleness import EXCESS
 
 MAX_LINES = 12  # of each part
 MAX_NAMES = 8  # in a line
-MAX_ITEMS = 5  # in a line, of names with counts
+MAX_ITEMS = 4  # in a line, of names with counts
 
 
 def narrate(net: Net, p: Property, firings: Sequence[str], marking: Marking) -> list[str]:

@@ -17,16 +17,16 @@ from spn.core.arrays import Flags
 from spn.core.expr.symbols import UnsupportedError
 from spn.core.model import Property
 from spn.core.net import semantics
-from spn.core.net.model import Net, initial_marking, name_tokens, timed_transitions
+from spn.core.net.model import Net, Timed, initial_marking, name_tokens, timed_transitions
 from spn.core.net.timers import group_declared_arms
 from spn.core.result import Verdict
-from spn.solvers.verification.ages import Ages, narrow_ages
+from spn.solvers.verification.ages import Ages, find_timely_run, narrow_ages
 from spn.solvers.verification.narration import narrate, narrate_staleness
 from spn.solvers.verification.properties import check_runs, get_count
 from spn.solvers.verification.stale_run import StaleRun
 from spn.statespace.abstraction.graph import AbstractGraph, Detail
 from spn.statespace.abstraction.search import Abstractions
-from spn.statespace.abstraction.walks import Walk
+from spn.statespace.abstraction.walks import Walk, find_walk
 from spn.statespace.fair_cycles import FairCycles
 from spn.statespace.progress import describe_recurrence, describe_stall, find_stalls, list_goals
 from spn.statespace.properties import IN_TIMED_RUN, Exploration, is_bounded, untimed_net
@@ -73,7 +73,7 @@ class SingleSize:
                 yield Verdict(holds=True, reason=reason, untimed=True)
                 return
             if ages.run and ages.low > limit:
-                yield self._refute_staleness(ages.run, limit)
+                yield from self._refute_staleness(ages.run, limit)
                 return
         yield Verdict(holds=None, reason=self.ages.describe_gap())
 
@@ -85,14 +85,21 @@ class SingleSize:
         reason = f"for any delays, the largest staleness is {ages.high}"
         return self._add_run(replace(proof, reason=reason), ages.run, 0)
 
-    def _refute_staleness(self, run: StaleRun, limit: int) -> Verdict:
+    def _refute_staleness(self, run: StaleRun, limit: int) -> Iterator[Verdict]:
+        overtaking = (self.net.transitions[t] for t in run.overtaking)
+        # The check of a schedule lets the oldest clock of a transition expire.
+        may_schedule = not any(isinstance(t, Timed) and is_bounded(t) for t in overtaking)
+        verdict = _apply_delays(self.net, self._describe_run(run, limit), may_schedule=may_schedule)
+        yield verdict
+        if verdict.holds is None:
+            timely = find_timely_run(self.net, self._get_abstractions(0), limit)
+            if timely:
+                yield _refute_in_time(self._describe_run(timely, limit))
+
+    def _describe_run(self, run: StaleRun, limit: int) -> Verdict:
         size = "grow without limit" if run.further_updates else f"be {run.updates}"
         verdict = Verdict(holds=None, reason=f"the staleness can {size}", untimed=False)
-        verdict = self._add_run(verdict, run, run.count_repetitions(limit + 1))
-        transitions = [self.net.transitions[t].name for t in run.overtaking]
-        restricted = {t.name for t in timed_transitions(self.net) if is_bounded(t)}
-        # The check of a schedule lets the oldest clock of a transition expire.
-        return _apply_delays(self.net, verdict, may_schedule=restricted.isdisjoint(transitions))
+        return self._add_run(verdict, run, run.count_repetitions(limit + 1))
 
     def _add_run(self, verdict: Verdict, run: StaleRun, repetitions: int) -> Verdict:
         story = narrate_staleness(self.net, run, repetitions)
@@ -148,11 +155,19 @@ def _refute(abstract: AbstractGraph, p: Property, ends: dict[str, Flags]) -> Ver
     """Return a verdict with a run to one of the ends, if real arcs lead there."""
     net = abstract.original
     for reason, states in ends.items():
-        if states.any() and (arcs := abstract.find_run(states)) is not None:
+        if not states.any():
+            continue
+        timely = find_walk(abstract.graph, abstract.is_real & abstract.is_timely, 0, states)
+        arcs = find_walk(abstract.graph, abstract.is_real, 0, states) if timely is None else timely
+        if arcs is not None:
             firings = Walk(abstract).follow(arcs)
-            verdict = _add_firings(net, Verdict(holds=None, reason=reason), firings)
+            verdict = _add_story(
+                net, p, _add_firings(net, Verdict(holds=None, reason=reason), firings)
+            )
+            if timely is not None and _has_restricted_delays(net):
+                return _refute_in_time(verdict)
             # The clock of a stopped token runs on, so a schedule with stops would mean nothing.
-            return _apply_delays(net, _add_story(net, p, verdict), may_schedule=not abstract.stops)
+            return _apply_delays(net, verdict, may_schedule=not abstract.stops)
     return None
 
 
@@ -211,11 +226,15 @@ def _has_restricted_delays(net: Net) -> bool:
     return any(map(is_bounded, timed_transitions(net))) or find_distinct_tokens(net) is not None
 
 
+def _refute_in_time(verdict: Verdict) -> Verdict:
+    return replace(verdict, holds=False, reason=verdict.reason + IN_TIMED_RUN)
+
+
 def _apply_delays(net: Net, verdict: Verdict, *, may_schedule: bool) -> Verdict:
     """Turn a counterexample for some delays into a refutation, if the model's own allow it."""
     if not _has_restricted_delays(net):
         return replace(verdict, holds=False)
     if may_schedule and verdict.firings and is_schedulable(net, verdict.firings):
-        return replace(verdict, holds=False, reason=verdict.reason + IN_TIMED_RUN)
+        return _refute_in_time(verdict)
     reason = f"with some delays, {verdict.reason}; the model's own may exclude this run"
     return replace(verdict, reason=reason)

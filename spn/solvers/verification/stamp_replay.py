@@ -6,8 +6,6 @@ from collections import deque
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from typing import Any
 
-import numpy as np
-
 from spn import kernels
 from spn.core import budget
 from spn.core.arrays import Ints
@@ -101,11 +99,8 @@ class PathReplay(Replay):
         self.start = 0  # the last firing whose update the marked read sees
         self.overtaking = set[int]()
 
-    def confirm(self, marking: int, before: Ints, cycle: Ints, after: Ints) -> StaleRun | None:
-        """Return the run of a path whose read begins in a marking, unless the kernel contradicts it."""
-        abstract = self.walk.abstract
-        prefix = abstract.find_run(np.arange(len(abstract.graph.vanishing)) == marking)
-        assert prefix is not None
+    def confirm(self, prefix: Ints, before: Ints, cycle: Ints, after: Ints) -> StaleRun | None:
+        """Return the run of some arcs of the graph and then of the product, if the kernel agrees."""
         self.fire_all(self.walk.follow(prefix))
         self.start = len(prefix)
         self._follow(before)

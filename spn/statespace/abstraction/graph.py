@@ -26,9 +26,11 @@ from spn.core.net.model import (
 from spn.core.net.names import get_array, name_arrays
 from spn.core.net.timers import group_declared_arms, job_input
 from spn.routes.arcs import collect_arcs
+from spn.statespace.abstraction.own_delays import find_timely_arcs
 from spn.statespace.abstraction.queue_order import find_contested, list_queue_places
 from spn.statespace.abstraction.renaming import Renamings, Symmetry
-from spn.statespace.abstraction.walks import find_cycle_arcs, find_walk
+from spn.statespace.abstraction.stages import Stretch
+from spn.statespace.abstraction.walks import find_cycle_arcs
 from spn.statespace.components import reaching
 from spn.statespace.progress import select_arcs
 from spn.statespace.space import Graph
@@ -74,6 +76,7 @@ class AbstractGraph:
     caps: dict[str, int]
     full: dict[str, int]
     detail: Detail
+    stretches: list[Stretch]
     symmetry: Symmetry
     orders: Ints = field(repr=False)
     stops: int
@@ -131,13 +134,19 @@ class AbstractGraph:
         return self.is_in_order & ~self.is_uncertain
 
     @cached_property
-    def is_reached(self) -> Flags:
-        """Marks the markings to which real arcs lead."""
+    def is_timely(self) -> Flags:
+        """Marks the arcs that the net's own delays allow, if they are real."""
+        orbits = self.symmetry.label_transitions()
+        return find_timely_arcs(self.original, self.stretches, self.graph, orbits)
+
+    def find_reached(self, usable: Flags) -> Flags:
+        """Mark the markings to which some arcs lead from the initial one."""
         graph = self.graph
         budget.spend(50 + len(graph.source) // 30)
         is_first = np.arange(len(graph.vanishing)) == 0
-        ends = graph.target[self.is_real], graph.source[self.is_real]
-        return reaching(*ends, is_first, np.ones_like(is_first))
+        return reaching(
+            graph.target[usable], graph.source[usable], is_first, np.ones_like(is_first)
+        )
 
     @cached_property
     def is_instant(self) -> Flags:
@@ -147,16 +156,12 @@ class AbstractGraph:
         flags[self.graph.source[is_immediate[self.graph.transition]]] = True
         return flags
 
-    def find_run(self, goal: Flags) -> Ints | None:
-        """Return the arcs of a shortest path of real arcs to some markings, or None."""
-        return find_walk(self.graph, self.is_real, 0, goal)
-
-    def find_growth(self, places: Collection[str]) -> tuple[Flags, Flags]:
+    def find_growth(self, places: Collection[str], usable: Flags) -> tuple[Flags, Flags]:
         """Mark the arcs that can add to some full places again and again, and those of their cycles."""
         arcs = collect_arcs(self.net)
         budget.spend(len(places) * (len(arcs) + len(self.graph.source) // 100))
         takers = [t for t in arcs if not arcs[t].taken.keys().isdisjoint(places)]
-        usable = self.is_real & ~select_arcs(self.net, self.graph, takers)
+        usable = usable & ~select_arcs(self.net, self.graph, takers)
         fills = np.zeros_like(usable)
         for p in places:
             is_full = self.graph.markings.column(place_index(self.net)[p]) == self.full[p]

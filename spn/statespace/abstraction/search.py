@@ -90,6 +90,10 @@ class Abstractions:
                 outcome.graph = abstract
                 yield abstract
 
+    def list_known(self) -> list[AbstractGraph]:
+        """List the largest graph that has been found for each detail, the finest first."""
+        return [x.graph for x in reversed(self._outcomes.values()) if x.graph]
+
     def _search_until_valid(self, detail: Detail) -> Iterator[AbstractGraph]:
         """Yield ever larger graphs, and begin again with more detail whenever that is needed."""
         for abstract in self._search(detail):
@@ -173,6 +177,7 @@ class Abstractions:
                 caps=caps,
                 full={p: cap for p, cap in caps.items() if most[orbits[index[p]]] == cap},
                 detail=detail,
+                stretches=self._list_stretches(detail),
                 symmetry=symmetry,
                 orders=search.arrays["orders"][: search.arcs],
                 stops=self.stops,
@@ -214,13 +219,18 @@ class Abstractions:
         detail = abstract.detail
         most = abstract.graph.markings.most()
         index = place_index(abstract.net)
-        inside = {p for x in self._list_stretches(detail) for p in x.places}
+        inside = {p for x in abstract.stretches for p in x.places}
         if crowded := get_arrays(p for p in inside if most[index[p]] > 1):
             slow = {p for p in inside if get_array(p) in crowded}
             return replace(detail, slow_places=detail.slow_places | slow)
         # A cap on a place that only lacks a structural bound would add many markings that cannot occur.
         arrays = group_pairs((get_array(p), p) for p in abstract.drained if not detail.n_raises)
-        steady = [p for x in arrays.values() if not abstract.find_growth(x)[0].any() for p in x]
+        steady = [
+            p
+            for x in arrays.values()
+            if not abstract.find_growth(x, abstract.is_real)[0].any()
+            for p in x
+        ]
         if steady:
             return detail.raise_caps({p: abstract.full[p] for p in steady})
         hidden = find_hidden_counts(abstract.net, abstract.graph, abstract.caps, abstract.full)

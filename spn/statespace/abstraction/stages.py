@@ -38,10 +38,12 @@ from spn.routes.arcs import collect_arcs, find_consumers, find_producers
 
 @immutable()
 class Stretch:
-    """The places inside some private stages, and the timed transitions that can be hastened."""
+    """The places inside some private stages, their timed transitions, and those that fill them."""
 
     places: frozenset[str]
+    kept: tuple[str, ...]  # in which the worker still waits
     hastened: tuple[str, ...]
+    entries: frozenset[str]
 
 
 def find_stretches(net: Net, watched: Set[str]) -> list[Stretch]:
@@ -137,7 +139,8 @@ class _StretchFinder:
             return None
         if not self._is_cancelled_whole(places, frozenset(timed)):
             return None
-        return Stretch(places, tuple(t for t in timed if t not in kept))
+        entries = frozenset(t for p in places for t in self.producers[p]) - members
+        return Stretch(places, tuple(kept), tuple(t for t in timed if t not in kept), entries)
 
     def _list_next_stages(self, t: str) -> list[str]:
         private = (p for p in self.arcs[t].outputs if p in self.private)
