@@ -43,7 +43,6 @@ from tests.oracles.answers import parse_with_answers
 WORK = 1_000_000
 LIMITS = Limits(states=30_000)
 KINDS = ("exp(mean = {})", "lognormal(mean = {}, cv = 4)", "det({})", "uniform(0, {})")
-FAMILIES = ("pipelines", "workers", "counted", "aged")
 
 
 def check_family(family, seeds, firings=10_000):

@@ -18,7 +18,7 @@ def write_pipeline(seed):
     def served():
         return f"~ {delay()} servers {rng.choice(['1', '1', '1', '1', '2', 'inf'])}"
 
-    orders = ["", "", "", "", " order random", " order fifo", " order lifo"]
+    orders = ["", "", "", " order random", " order fifo", " order fifo", " order lifo"]
     places = ", ".join(f"p{k}{rng.choice(orders)}" for k in range(4))
     reads = [
         "immediate read : idle -> p0",
@@ -53,7 +53,7 @@ def write_pipeline(seed):
             timed late{k} : old{k} -> {b} {served()}""",
             f"""place x{k}, y{k}, z{k}  immediate fork{k} : {a} -> x{k}, y{k}
             timed t{k} : x{k} -> z{k} {served()}  immediate meet{k} : z{k}, y{k} -> {b}""",
-            f"""place w{k}  timed t{k} : {a} -> w{k} {served()}  timed u{k} : w{k} -> {b} {served()}
+            f"""place w{k}{rng.choice(["", " order fifo"])}  timed t{k} : {a} -> w{k} {served()}  timed u{k} : w{k} -> {b} {served()}
             timed quit{k} : {a} or w{k} -> idle ~ {delay()} servers {rng.choice(["1", "inf"])}""",
             f"""place c{k} = {rng.randint(1, 2)}, w{k}  immediate t{k} : {a}, c{k} -> w{k}
             timed u{k} : w{k} -> {b} {served()}  join update : -> c{k} when #c{k} < 3""",
@@ -85,12 +85,19 @@ def write_workers(seed):
         return f"~ {rng.choice(DELAYS)} servers 1"
 
     reads = rng.choice(["start", "start", "fetch"])
+    sending = f"timed send : left -> sent {delay()}"
+    if rng.random() < 0.3:  # two tensors, which share a connection
+        sending = f"""place free = 1, other, first, second, arrived
+          join train : -> other  join finish : arrived ->
+          immediate select : left, free -> first  immediate defer : other, free -> second
+          timed send : first -> sent, free {delay()}
+          timed follow : second -> arrived, free {delay()}"""
     worker = f"""component Worker {{
       place idle = 1, asked, busy, left, right, sent, computed
       immediate start : idle -> asked
       timed fetch : asked -> busy {delay()}
       timed train : busy -> left, right {delay()}
-      timed send : left -> sent {delay()}
+      {sending}
       immediate finish : sent, right -> computed
     }}
     use Worker worker[i in 1..n]

@@ -88,7 +88,8 @@ def test_mean_of_groups(replies):
 def test_a_timed_read_starts_after_an_immediate_update():
     assert prove_limit(BUFFERED, 0, n=1)
     assert not prove_limit(BUFFERED, 0, n=2)
-    assert "make the read immediate" in prove_limit(ONE_DEVICE, 100).reason
+    assert prove_limit(ONE_DEVICE, 100).holds is False  # One upload can take any time.
+    assert "make the read immediate" in prove_for_all(ONE_DEVICE, "max_staleness(100)", "n").reason
 
 
 @pytest.mark.parametrize(
@@ -101,11 +102,11 @@ def test_a_timed_read_starts_after_an_immediate_update():
 def test_a_limit_that_is_one_too_low_is_refuted(file, limit, params):
     assert prove_limit(f'import "{file}"', limit, workers=2, **params)
     verdict = prove_limit(f'import "{file}"', limit - 1, workers=2, **params)
-    assert verdict.holds is False and verdict.story[-1].endswith(f"at least {limit}.")
+    assert verdict.holds is False and verdict.story[-1].endswith(f" {limit}.")
 
 
-def test_tokens_without_identity_are_not_guessed_about():
-    assert prove_limit(FLAT, 100).holds is None
+def test_a_slow_token_of_a_pool_breaks_any_limit():
+    assert prove_limit(FLAT, 100).holds is False
 
 
 def sample_flat(rng):
@@ -140,7 +141,8 @@ def sample_one_device(rng):
 )
 def test_a_false_limit_is_refuted_by_a_simulated_run(text, limit, sample):
     """The shares may differ by 0.02, which is over 5 standard errors of their difference."""
-    verdict = prove_limit(text, limit)
+    model = spn.parse(f"{text}\nproperty p : max_staleness({limit})")
+    (verdict,) = ProofSearch(model).decide(model.properties, techniques=~Technique.ABSTRACT_GRAPH)
     assert verdict.holds is False
     counts = re.match(r"in a simulated run, (\S+) of (\S+) ", verdict.reason)
     n_older, n_applied = (int(number.replace(",", "")) for number in counts.groups())
@@ -165,7 +167,9 @@ def test_two_levels_of_servers_need_a_declared_update():
     verdict = prove_limit(text, 0)
     assert verdict.holds is None and "one feeds the other" in verdict.reason
     verdict = prove_limit(text + "role update : add[*], optimize", 0)
-    assert verdict.holds is None and "feeds the update optimize" in verdict.reason
+    assert (
+        verdict.untimed is False
+    )  # If both levels change the parameters, one pair precedes the other.
     assert prove_limit(text + "role update : optimize", 0)
 
 

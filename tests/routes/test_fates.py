@@ -198,7 +198,10 @@ property fresh : max_staleness(0)
 def test_a_proof_declines_a_token_that_goes_on_without_its_gradient():
     assert spn.prove(spn.parse(LATE))["fresh"].holds
     verdict = spn.prove(spn.parse(LATE + "join overtake : -> discards busy"))["fresh"]
-    assert verdict.holds is None and "overtake discards a gradient" in verdict.reason
+    assert (
+        verdict.holds is None
+        and "recover can fire for a token that comes from no read" in verdict.reason
+    )
 
 
 @pytest.mark.heavy

@@ -297,4 +297,6 @@ def test_a_double_buffer_applies_each_gradient_with_its_own_batch():
 def test_batches_that_overtake_each_other_break_a_limit():
     """In an independent simulation, a fifth of the batches exceed the limit."""
     verdict = spn.prove(MECHANISMS / "marius.spn")["claim"]
-    assert verdict.holds is False and verdict.reason.startswith("in a simulated run")
+    assert verdict.holds is False and verdict.reason.startswith(
+        "the staleness can grow without limit"
+    )

@@ -81,8 +81,7 @@ def test_limits_of_a_server_that_rejects(rejection):
     mechanism = Mechanism(2, False, UNIFORM, "immediate", rejection=rejection, limit=2)
     claims = "property valid : max_staleness(2)  property invalid : max_staleness(1)"
     verdicts = spn.prove(load_model(mechanism, claims))
-    expected = (None, False) if rejection == "weight" else (True, False)
-    assert (verdicts["valid"].holds, verdicts["invalid"].holds) == expected
+    assert (verdicts["valid"].holds, verdicts["invalid"].holds) == (True, False)
 
 
 # Values from independent simulations: the steps per second, the mean staleness, its 99th

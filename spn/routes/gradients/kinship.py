@@ -1,20 +1,24 @@
 """What the arcs alone show about the stamps that a token may have.
 
 These facts only spare :mod:`spn.routes.gradients.moves` some choices. The safe answers are that a
-token may be blank, and that any two tokens may have the same stamps.
+token may be blank, that any two tokens may have the same stamps, and that any token may leave a place.
 """
 
 from __future__ import annotations
 
 from fractions import Fraction
 from functools import cached_property
+from itertools import filterfalse
 
 from spn.core import budget
 from spn.core.expr.linear import linear_form
-from spn.core.expr.nodes import constant
+from spn.core.expr.nodes import ONE, constant
 from spn.core.grouping import group_pairs
-from spn.core.net.model import ArcKind, transition_index
+from spn.core.net.model import INFINITE, ArcKind, Order, place_index, transition_index
 from spn.core.net.names import get_array, get_arrays
+from spn.core.net.timers import group_declared_arms, job_input
+from spn.core.net.token_clocks import group_per_token
+from spn.routes.arcs import find_consumers
 from spn.routes.gradients.stamps import StampGraph
 
 
@@ -60,6 +64,35 @@ class Kinship:
             if not blank:
                 return stamped
             stamped -= blank
+
+    @cached_property
+    def shuffled(self) -> set[str]:
+        """The places whose tokens, with some delays, the simulator lists and takes in its own order."""
+        net = self.graph.net
+        listed = set()
+        waiting = set()  # Their tokens are served in the order of a timer's line.
+        for arms in group_declared_arms(net).values():
+            places = {p for t in arms for p in (job_input(t), *t.kept_in)}
+            listed |= places
+            if arms[0].servers != INFINITE:
+                waiting |= places
+        for p, per_token in group_per_token(net).items():
+            takers = [t for t in find_consumers(net)[p] if p in self.graph.arcs[t].inputs]
+            if len(takers) > 1 or per_token[0].resets:
+                listed.add(p)
+        return self.graph.carriers & (waiting | set(filterfalse(self._keeps_order, listed)))
+
+    def _keeps_order(self, p: str) -> bool:
+        """Return whether each firing takes the oldest token of a place, or that of its own clock."""
+
+        def takes_one(t: str) -> bool:
+            arcs = self.graph.arcs[t]
+            is_alone = self.graph.carriers.intersection(arcs.taken) == {p} and p not in arcs.outputs
+            return is_alone and arcs.inputs.get(p) == ONE and p not in arcs.flushed
+
+        net = self.graph.net
+        is_fifo = net.places[place_index(net)[p]].order is Order.FIFO
+        return is_fifo and all(map(takes_one, find_consumers(net)[p]))
 
     def _stamps_all(self, t: str, q: str, stamped: set[str]) -> bool:
         """Return whether all tokens that a firing adds to q have stamps, if those in some places do."""

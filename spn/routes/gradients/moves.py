@@ -16,7 +16,6 @@ import operator
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from functools import cached_property
 from itertools import permutations
 from typing import Any, NamedTuple
 
@@ -28,18 +27,9 @@ from spn.core.compiled import CompiledNet
 from spn.core.compiled.log import encode_firing
 from spn.core.expr.evaluate import evaluate
 from spn.core.expr.intervals import enclose
-from spn.core.expr.nodes import ONE, constant, places_of
-from spn.core.net.model import (
-    INFINITE,
-    Order,
-    Timed,
-    initial_marking,
-    place_index,
-    transition_index,
-)
-from spn.core.net.timers import group_declared_arms, job_input
-from spn.core.net.token_clocks import group_per_token
-from spn.routes.arcs import collect_arcs, find_consumers
+from spn.core.expr.nodes import constant, places_of
+from spn.core.net.model import INFINITE, Timed, initial_marking, place_index, transition_index
+from spn.routes.arcs import collect_arcs
 from spn.routes.gradients.kinship import Kinship
 from spn.routes.gradients.roles import get_worker
 from spn.routes.gradients.route import GradientFlow
@@ -320,7 +310,7 @@ class StampMoves:
         rank = self._pick_position(int(min(self.count_clocks(t, counts), served)))
         for p, n in needs.items():
             departures = None
-            if p in self._shuffled and n < sizes[p] and self._choices.guess(2):
+            if p in self.kinship.shuffled and n < sizes[p] and self._choices.guess(2):
                 departures = deque(
                     (self._n_firings, self._guess_departure(sizes[p] - k)) for k in range(n)
                 )
@@ -344,27 +334,6 @@ class StampMoves:
         ):  # The last token takes the place of the one that leaves.
             positions = range(n_tokens)
         return positions[self._choices.guess(len(positions))]
-
-    @cached_property
-    def _shuffled(self) -> set[str]:
-        """The places whose tokens, with some delays, the simulator lists and takes in its own order."""
-        net = self.graph.net
-        consumers = find_consumers(net)
-        arms = (t for timer in group_declared_arms(net).values() for t in timer)
-        shuffled = {p for t in arms for p in (job_input(t), *t.kept_in)}
-
-        def takes_oldest(t: str, p: str) -> bool:
-            arcs = self.graph.arcs[t]
-            is_alone = self.graph.carriers.intersection(arcs.taken) == {p} and p not in arcs.outputs
-            return is_alone and arcs.inputs.get(p) == ONE and p not in arcs.flushed
-
-        for p, per_token in group_per_token(net).items():
-            takers = [t for t in consumers[p] if p in self.graph.arcs[t].inputs]
-            is_fifo = net.places[place_index(net)[p]].order is Order.FIFO
-            is_plain = is_fifo and all(takes_oldest(t, p) for t in consumers[p])
-            if (len(takers) > 1 or per_token[0].resets) and not is_plain:
-                shuffled.add(p)
-        return shuffled
 
     def _find_marks(
         self, carriers: Sequence[str], parameters: Any, *, is_read: bool

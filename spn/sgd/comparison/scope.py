@@ -222,11 +222,11 @@ class Scope:
     def _explore_staleness(self) -> Finding:
         """Read the largest staleness of a single net from its abstract graph."""
         with suppress(UnsupportedError):
-            if Gradients(self.model.net.compact).is_fresh:
-                return self._describe_limit(ZERO, self._decide("max_staleness", ZERO))
+            if Gradients(self.model.net.compact).is_fresh and self._decide("max_staleness", ZERO):
+                return self._describe_limit(ZERO)
         ages, limit = self.search.find_ages(self._share or ATTEMPT_SHARE)
         if ages.high < math.inf:
-            return self._describe_limit(as_node(int(ages.high)), Verdict(holds=True))
+            return self._describe_limit(as_node(int(ages.high)))
         if ages.run and ages.low == math.inf:
             waiting = (self.model.net.transitions[t] for t in ages.run.waiting)
             return Finding(UNBOUNDED, needs_other_delays=any(map(_has_longest_delay, waiting)))
@@ -249,12 +249,12 @@ class Scope:
             guesses = guess_staleness(self.search.provers, self.names)
         # Each guess is the least that its argument can prove, so no smaller limit needs a trial.
         for limit in self._sort(guesses):
-            if (verdict := self._decide("max_staleness", limit)).untimed:
-                return self._describe_limit(limit, verdict)
+            if self._decide("max_staleness", limit).untimed:
+                return self._describe_limit(limit)
         for limit in self._sort(self._list_usual_limits()):
             verdict = self._decide("max_staleness", limit)
             if verdict.untimed:
-                return self._describe_limit(limit, verdict)
+                return self._describe_limit(limit)
             if verdict.limit or (verdict.untimed is None and not self.names):
                 break
         if verdict.untimed is None:
@@ -274,9 +274,8 @@ class Scope:
         """Order formulas by their values in the compared model."""
         return sorted(dict.fromkeys(limits), key=lambda limit: evaluate_formula(limit, self.model))
 
-    def _describe_limit(self, limit: Node, verdict: Verdict) -> Finding:
-        text = "0" if limit == ZERO else typeset("≤ ", self._rename_size(limit))
-        return Finding(text, _list_fault_notes(verdict))
+    def _describe_limit(self, limit: Node) -> Finding:
+        return Finding("0" if limit == ZERO else typeset("≤ ", self._rename_size(limit)))
 
     def _describe_unbounded(self) -> Finding:
         # Updates go on for as long as a worker hangs, and each of them ages its gradient.

@@ -20,7 +20,9 @@ from spn.core.arrays import Flags, Ints, compute_indptr
 from spn.core.expr.symbols import UnsupportedError
 from spn.core.immutable import immutable
 from spn.core.net.model import Net
+from spn.core.net.names import name_arrays
 from spn.routes.gradients.flow import find_obstacle, trace_gradients
+from spn.routes.gradients.kinship import Kinship
 from spn.routes.gradients.route import GradientFlow
 from spn.solvers.verification.backlog import find_backlog
 from spn.solvers.verification.stale_run import StaleRun
@@ -36,11 +38,6 @@ from spn.statespace.abstraction.graph import AbstractGraph, Detail, describe_gro
 from spn.statespace.abstraction.search import Abstractions
 from spn.statespace.abstraction.walks import find_walk
 from spn.statespace.components import find_path, reaching, strong_components
-
-UNKNOWN_ORDER = (
-    "it depends on which tokens belong to one gradient; let each gradient travel as a single token, "
-    "and give the places that only count gradients `role signal`"
-)
 
 
 @immutable(kw_only=True)
@@ -97,9 +94,22 @@ def narrow_ages(net: Net, abstractions: Abstractions, ages: Ages) -> Iterator[Ag
             if paths.can_end(IN_SORTED_ORDER):
                 detail = replace(abstract.detail, is_lumped=False)
         reason = describe_growth(sorted(overflowing)) if overflowing else abstract.describe_doubt()
-        yield replace(ages, obstacle=reason or UNKNOWN_ORDER)
+        yield replace(ages, obstacle=reason or _describe_hidden_choice(flow))
     except UnsupportedError as error:
         yield replace(ages, obstacle=str(error))
+
+
+def _describe_hidden_choice(flow: GradientFlow) -> str:
+    """Say what one stamp does not show about the others, and what would help."""
+    if shuffled := Kinship(flow.graph).shuffled:
+        return (
+            f"it may depend on which token leaves {name_arrays(sorted(shuffled))}, where tokens have "
+            "clocks of their own; give it `order fifo`, and let each firing take a single token"
+        )
+    return (
+        "it depends on which tokens belong to one gradient; let each gradient travel as a single "
+        "token, and give `role signal` to the places that only count gradients"
+    )
 
 
 def find_timely_run(net: Net, abstractions: Abstractions, limit: int) -> StaleRun | None:

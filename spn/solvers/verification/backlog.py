@@ -17,7 +17,7 @@ from spn.core.net.model import place_index
 from spn.routes.arcs import collect_arcs, find_consumers, find_producers
 from spn.routes.gradients.kinship import Kinship
 from spn.routes.gradients.route import GradientFlow
-from spn.solvers.verification.stale_run import Part, StaleRun
+from spn.solvers.verification.stale_run import Part, StaleRun, select_waiting
 from spn.solvers.verification.stamp_replay import Replay
 from spn.statespace.abstraction.graph import AbstractGraph
 from spn.statespace.abstraction.walks import Walk, find_cycle_arcs, find_walk
@@ -106,7 +106,7 @@ def _confirm(
     """Return the run of the four paths, if the kernel applies a gradient whenever it drains."""
     walk = Walk(abstract)
     before = walk.follow(paths[0])
-    waiting = walk.list_waiting(paths[1])
+    enabled = walk.list_enabled(paths[1])
     fill = walk.repeat(paths[1])
     between = walk.follow(paths[2])
     drain = walk.repeat(paths[3])
@@ -123,7 +123,12 @@ def _confirm(
         Part("Then", between),
         Part("The updates catch up", drain, 1, 1),
     ]
-    run = StaleRun(parts=parts, updates=0, further_updates=1, waiting=waiting.difference(fill))
+    run = StaleRun(
+        parts=parts,
+        updates=0,
+        further_updates=1,
+        waiting=select_waiting(abstract.net, enabled, fill),
+    )
     replay = Replay(flow)
     *earlier, (_, rounds) = run.list_parts(REPLAYED + abstract.full[queue])
     for part, times in earlier:

@@ -5,6 +5,7 @@ Each check yields a verdict whenever a finer graph has shown more, in case the w
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -80,7 +81,7 @@ class SingleSize:
     def add_largest(self, proof: Verdict) -> Verdict:
         """Add the run with the largest staleness to the proof of a limit, if that run is known."""
         ages = self.ages
-        if not (ages.run and ages.low == ages.high > 0):
+        if not (ages.run and 0 < ages.low == ages.high < math.inf):
             return proof
         reason = f"for any delays, the largest staleness is {ages.high}"
         return self._add_run(replace(proof, reason=reason), ages.run, 0)

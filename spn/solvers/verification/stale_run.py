@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Set
+from collections.abc import Collection, Iterator, Set
 
 from spn.core.immutable import immutable
+from spn.core.net.model import Net, index_timed_transitions
 
 
 @immutable()
@@ -27,7 +28,7 @@ class StaleRun:
     updates, further_updates : int
         The staleness without a repetition, and what each adds at least.
     waiting : set of int
-        The timed transitions that are enabled throughout the first cycle, and do not fire.
+        The timed transitions of which a clock may have to outlast all repetitions of the first cycle.
     overtaking : set of int
         The transitions of which a later clock may expire before an earlier one.
     """
@@ -53,3 +54,8 @@ class StaleRun:
         """Yield the parts that fire anything, each with the number of times that it is made."""
         counted = ((x, x.times + repetitions * x.further) for x in self.parts)
         return ((part, times) for part, times in counted if times and part.firings)
+
+
+def select_waiting(net: Net, enabled: Set[int], cycle: Collection[int]) -> set[int]:
+    """Of the transitions that are enabled throughout a cycle, leave out those whose only clock expires."""
+    return {t for t in enabled if t not in cycle or index_timed_transitions(net)[t].servers != 1}

@@ -15,7 +15,7 @@ from spn.core.grouping import index_items
 from spn.core.net.model import Timed, initial_marking
 from spn.routes.gradients.route import GradientFlow
 from spn.routes.gradients.rules import StampRules
-from spn.solvers.verification.stale_run import Part, StaleRun
+from spn.solvers.verification.stale_run import Part, StaleRun, select_waiting
 from spn.solvers.verification.stamp_product import StampProduct
 from spn.statespace.abstraction.graph import AbstractGraph
 from spn.statespace.abstraction.walks import Walk
@@ -104,7 +104,7 @@ class PathReplay(Replay):
         self.fire_all(self.walk.follow(prefix))
         self.start = len(prefix)
         self._follow(before)
-        waiting = self.walk.list_waiting(self.product.arc[cycle])
+        enabled = self.walk.list_enabled(self.product.arc[cycle])
         if (period := self._repeat(cycle)) is None:
             return None
         begin, cycle_updates = period
@@ -129,7 +129,7 @@ class PathReplay(Replay):
             parts=parts,
             updates=self.updates - cycle_updates,
             further_updates=cycle_updates,
-            waiting=waiting.difference(firings[begin:end]),
+            waiting=select_waiting(self.net, enabled, firings[begin:end]),
             overtaking=self.overtaking,
         )
 

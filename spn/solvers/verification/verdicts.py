@@ -420,27 +420,7 @@ class ProofSearch(Exploration):
             faults = self.roles.fault
             assumptions = (f"no further fault ({name_arrays(faults)})",) if faults else ()
             verdict = replace(verdict, assumptions=assumptions)
-        if (
-            p.claim == "max_staleness"
-            and verdict.holds
-            and self.roles.fault
-            and not self._has_followed_stamps(p)
-        ):
-            verdict = replace(verdict, assumptions=self._assume_discarding_faults())
         return replace(verdict, claim=p.text or p.claim)
-
-    def _has_followed_stamps(self, p: Property) -> bool:
-        return self._is_unfolded and self.single_size.ages.high <= get_count(p)
-
-    def _assume_discarding_faults(self) -> tuple[str, ...]:
-        """Return the assumption that faults discard gradients, if one may instead pass them on.
-
-        This happens if a deadline that applies late gradients was given the role ``fault``.
-        """
-        with suppress(UnsupportedError), budget.suspended():
-            if faults := Gradients(self.net.compact).list_feeding_faults():
-                return (f"that a fault ({name_arrays(faults)}) discards the gradients it takes",)
-        return ()
 
     def _search_variant(self, net: Net) -> ProofSearch:
         """Start an inner search on a net that is derived from this one."""
@@ -701,7 +681,9 @@ class ProofSearch(Exploration):
     def check_routes(self, properties: Pending) -> Findings:
         """Prove ``max_staleness`` if the routes of the gradients show that all are fresh."""
         with suppress(UnsupportedError):
-            if Gradients(self.net.compact).is_fresh:
+            gradients = Gradients(self.net.compact)
+            gradients.check_faults()
+            if gradients.is_fresh:
                 for i, p in properties.items():
                     if get_count(p) >= 0:
                         yield i, Verdict(holds=True, reason=FRESH, untimed=True)

@@ -136,6 +136,9 @@ class Abstractions:
             # What such a flush does with a gradient may depend on how far that has got.
             flushes = {(t, p) for t, arcs in graph.arcs.items() for p in arcs.flushed}
             watched.update(p for _, p in flushes - graph.cancelling)
+            watched.update(
+                p.name for p in self.net.places if p.initial and p.name in graph.carriers
+            )
         return find_stretches(self._simplified, watched)
 
     def _list_stretches(self, detail: Detail) -> list[Stretch]:

@@ -57,7 +57,7 @@ class Walk:
             firings += self.follow(cycle)
         return firings
 
-    def list_waiting(self, cycle: Ints) -> set[int]:
+    def list_enabled(self, cycle: Ints) -> set[int]:
         """Return the timed transitions that stay enabled if the walk goes on round a cycle."""
         graph = self.abstract.graph
         ahead = Walk(self.abstract)

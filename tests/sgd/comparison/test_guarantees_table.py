@@ -170,10 +170,38 @@ def test_a_cell_shows_the_limit_of_the_compared_size(workers):
 
 @pytest.mark.heavy
 def test_a_cell_says_first_that_the_compared_size_is_undecided():
-    """Only beyond three workers can gradients queue, which no argument covers."""
-    text = FILES["queued"].read_text().replace("room = depth", "room = if(workers > 3, 2, 1)")
+    """Only beyond three workers does a guard depend on a count that grows for ever."""
+    text = (
+        FILES["queued"].read_text()
+        + """
+        place rounds
+        join optimize : -> rounds
+        if workers > 3 { join collect : -> when #rounds mod 2 == 0 or #queue == 0 }
+    """
+    )
     cell = derive(spn.parse(text))["max staleness"]
-    assert cell.startswith("undecided (N = 4); ≤ 1 (N = 2, 3) Undecided: after received[1]")
+    assert cell.startswith(
+        "undecided (N = 4); ≤ 2 (N = 2, 3) Undecided: with some delays, the staleness"
+    )
+    assert "reaches 2; collect depends on the exact number of tokens in rounds" in cell
+
+
+@pytest.mark.heavy
+def test_a_limit_that_only_the_timing_gives():
+    """With equal constant steps and a quick server, each other worker updates once per step."""
+    text = """param workers : count = 4 in 1..100
+    place idle = workers, busy, received
+    immediate read : idle -> busy
+    timed train : busy -> received ~ det(1 s)  servers inf
+    timed update : received -> idle ~ det(1 ms)  servers 1
+    role size : workers  role read : read  role gradient : received  role update : update
+    """
+    for roles in ("", "role step : update  role compute : train"):
+        cell = derive(spn.parse(text + roles))["max staleness"]
+        assert cell.startswith("unbounded for arbitrary delays")
+        assert cell.endswith("the largest staleness was 3.")
+        random_steps = text.replace("det(1 s)", "exp(mean = 1 s)") + roles
+        assert derive(spn.parse(random_steps))["max staleness"].startswith("unbounded (")
 
 
 @pytest.mark.heavy
@@ -197,13 +225,14 @@ def test_a_deadline_that_is_declared_as_a_fault_is_named_in_the_cell():
 
 
 @pytest.mark.heavy
-def test_a_limit_names_a_fault_that_may_apply_late_gradients():
+def test_a_fault_that_applies_late_gradients_breaks_a_limit():
     dropping = "immediate drop[i] : received[i] -> worker[i].idle"
     delaying = "timed late[i] : received[i], server.slot -> waiting[i], server.filled ~ det(1 s)"
     text = FILES["drop_stale"].read_text().replace(dropping, delaying)
     model = spn.parse(f"{text} role fault : late[*]  property p : max_staleness(limit)", workers=2)
-    assert "(late) discards" in spn.prove(model)["p"].assumptions[0]
-    assert "Assumes that a fault (late) discards" in derive(model)["max staleness"]
+    assert spn.prove(model)["p"].untimed is False
+    assert not spn.prove(model, "workers")["p"]
+    assert derive(model)["max staleness"].startswith("unbounded")
 
 
 def test_a_size_that_fails_comes_first():

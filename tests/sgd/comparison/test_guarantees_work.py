@@ -1,8 +1,9 @@
-"""The guarantees of a comparison follow its measures, and share one allowance of work."""
+"""The guarantees of a comparison follow its measures, and each model has its own allowance of work."""
 
 import cProfile
 import pstats
 import signal
+from types import SimpleNamespace
 
 import pytest
 
@@ -50,10 +51,12 @@ def test_credits_may_be_a_formula():
 
 
 def test_a_hard_model_leaves_work_for_an_easy_one(monkeypatch):
-    monkeypatch.setattr(guarantees, "WORK", 300_000)
+    monkeypatch.setattr(guarantees, "WORK", 100_000)
     models = {"hard": spn.parse(ROUND_ROBIN, workers=8), "easy": spn.load("sgd/ring.spn")}
     proved, work = count_work(guarantees.derive_guarantees, models)
-    assert work <= 300_100  # An attempt that runs out is charged one unit more.
+    alone = [count_work(guarantees.derive_guarantees, {x: model})[1] for x, model in models.items()]
+    assert work == pytest.approx(sum(alone))
+    assert max(alone) <= 100_100  # An attempt that runs out is charged one unit more.
     assert all(cell.endswith("(all N)") for cell in proved.cells["easy"].values())
     mark = proved.cells["hard"]["max staleness"].split()[-1]
     (footnote,) = (x for x in proved.footnotes if x.startswith(mark))
@@ -62,7 +65,7 @@ def test_a_hard_model_leaves_work_for_an_easy_one(monkeypatch):
 
 @pytest.mark.slow
 def test_a_longer_time_limit_decides_more_cells(monkeypatch):
-    monkeypatch.setattr(guarantees, "WORK", 300_000)
+    monkeypatch.setattr(guarantees, "WORK", 100_000)
     with budget.limit(6000):
         proved = guarantees.derive_guarantees({"": spn.parse(ROUND_ROBIN, workers=8)})
     assert proved.cells[""]["max staleness"] == "≤ 1 (N = 2); ≤ 2 (N = 3); ≤ 7 (N = 8)"
@@ -87,6 +90,25 @@ def test_ctrl_c_keeps_the_measures_and_the_decided_cells(monkeypatch):
     assert table.rows[0].guarantees["deadlock-free"] == "yes (all N)"
     assert table.rows[0].guarantees["stopped workers survived"] == "undecided (N = 4) [1]"
     assert "interrupted" in table.details["footnotes"][0]
+
+
+def test_the_time_limit_keeps_the_decided_cells_of_every_model(monkeypatch):
+    clock = SimpleNamespace(monotonic=lambda: 0.0)
+
+    def run_out_of_time(_):
+        clock.monotonic = lambda: 1e9
+        budget.check()
+
+    monkeypatch.setattr(budget, "time", clock)
+    monkeypatch.setattr(scope.Scope, "_guess_staleness", run_out_of_time)
+    with budget.limit(50):
+        proved = guarantees.derive_guarantees(
+            {x: spn.load(f"sgd/{x}.spn") for x in ("ring", "ssp")}
+        )
+    for cells in proved.cells.values():
+        assert cells["deadlock-free"] == cells["can continue"] == "yes (all N)"
+        assert cells["max staleness"] == "undecided (N = 4) [1]"
+    assert proved.footnotes == ["[1] Undecided: the time limit was reached; raise --max-seconds."]
 
 
 def test_solve_leaves_a_hard_property_of_a_large_net_to_prove(monkeypatch):
