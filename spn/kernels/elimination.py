@@ -8,7 +8,22 @@ chapter 4.
 
 from typing import Any
 
-from cython import cast, cfunc, double, exceptval, gil, nogil, pointer, sizeof
+import cython
+from cython import (
+    address,
+    cast,
+    cfunc,
+    declare,
+    double,
+    exceptval,
+    gil,
+    inline,
+    nogil,
+    pointer,
+    sizeof,
+    void,
+)
+from cython.cimports.libc.math import frexp, ldexp
 from cython.cimports.libc.string import memset
 from cython.cimports.spn.kernels.common import CHECK_INTERVAL, Index, Int64Vector, Vector
 
@@ -22,6 +37,8 @@ def reduce_band(matrix: Vector, stride: Index, band: Index, pi: Vector, check: A
     The rate from i to j is ``matrix[i * stride + j]`` if |i - j| <= ``band``, and is overwritten.
     """
     n = len(pi)
+    arena = Arena()
+    powers = cast(pointer[Index], arena.allocate(n, sizeof(Index)))
     work: Index = 0
     with nogil:
         for k in range(n - 1, 0, -1):
@@ -44,17 +61,52 @@ def reduce_band(matrix: Vector, stride: Index, band: Index, pi: Vector, check: A
                 with gil:
                     check()
         pi[0] = 1.0
-        vanished: Index = 0  # Rescaling has rounded the states before this one to 0.
         for k in range(1, n):
-            total = 0.0
+            pi[k] = 0.0
             for i in range(max(0, k - band), k):
-                total += pi[i] * matrix[i * stride + k]
-            pi[k] = total
-            if total > 1.0:
-                for i in range(vanished, k + 1):
-                    pi[i] /= total
-                while vanished < k and pi[vanished] == 0.0:
-                    vanished += 1
+                add_inflow(pi, powers, k, i, matrix[i * stride + k])
+        remove_powers(pi, powers)
+
+
+@cfunc
+@inline
+@nogil
+@exceptval(check=False)
+def add_inflow(pi: Vector, powers: pointer[Index], k: Index, i: Index, factor: double) -> void:
+    """Add a multiple of entry i to entry k, where entry k stands for ``pi[k] * 2**powers[k]``.
+
+    Between two likely regimes, the probabilities can fall below the range of a double. With a common
+    scale, everything beyond them would be 0.
+    """
+    term: double = pi[i] * factor
+    if term == 0.0:
+        return
+    top: Index = powers[i] if pi[k] == 0.0 else max(powers[i], powers[k])
+    total: double = shift_down(pi[k], top - powers[k]) + shift_down(term, top - powers[i])
+    power = declare(cython.int)
+    pi[k] = frexp(total, address(power))
+    powers[k] = top + power
+
+
+@cfunc
+@nogil
+@exceptval(check=False)
+def remove_powers(pi: Vector, powers: pointer[Index]) -> void:
+    """Bring all entries to the scale of the largest."""
+    top: Index = 0
+    for k in range(len(pi)):
+        top = max(top, powers[k])
+    for k in range(len(pi)):
+        pi[k] = shift_down(pi[k], top - powers[k])
+
+
+@cfunc
+@inline
+@nogil
+@exceptval(check=False)
+def shift_down(x: double, bits: Index) -> double:
+    """Return ``x / 2**bits``. Any double is 0 after 4,096 halvings, and more may not fit an int."""
+    return ldexp(x, -cast(cython.int, min(bits, 4096))) if bits > 0 else x
 
 
 def elimination_tree(
@@ -104,6 +156,7 @@ def reduce_states(
     stack = cast(pointer[Index], arena.allocate(n, sizeof(Index)))
     exits = cast(pointer[double], arena.allocate(n, sizeof(double)))
     row = cast(pointer[double], arena.allocate(n, sizeof(double)))
+    powers = cast(pointer[Index], arena.allocate(n, sizeof(Index)))
     work: Index = 0
     with nogil:
         for i in range(n):
@@ -141,13 +194,10 @@ def reduce_states(
                     check()
         pi[n - 1] = 1.0
         for k in range(n - 2, -1, -1):
-            total: double = 0.0
+            pi[k] = 0.0
             for p in range(start[k], start[k + 1]):
-                total += pi[later[p]] * lower[p]
-            pi[k] = total
-            if total > 1e150:
-                for i in range(k, n):
-                    pi[i] /= total
+                add_inflow(pi, powers, k, later[p], lower[p])
+        remove_powers(pi, powers)
     return True
 
 

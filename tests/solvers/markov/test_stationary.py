@@ -291,6 +291,21 @@ def test_a_long_queue_is_eliminated_in_its_band(load):
     assert solution.pi == pytest.approx(expected / expected.sum(), rel=1e-11, abs=1e-300)
 
 
+@pytest.mark.parametrize("solver", ["auto", "sparse-gth"])
+@pytest.mark.parametrize(("n", "valley", "ratio"), [(400, 150, 1e3), (4000, 1500, 2.0)])
+@pytest.mark.parametrize("is_mirrored", [False, True])
+def test_a_regime_beyond_states_whose_probabilities_underflow(
+    solver, n, valley, ratio, is_mirrored
+):
+    """The queue drains below the valley and fills above it, and the longer slope wins."""
+    order = np.arange(n)[:: -1 if is_mirrored else 1]
+    ups = [(order[k], order[k + 1], 1 / ratio if k < valley else ratio) for k in range(n - 1)]
+    downs = [(order[k + 1], order[k], 1.0) for k in range(n - 1)]
+    pi = stationary(triplets(n, *ups, *downs), solver=solver).pi[order]
+    assert pi[-1] == pytest.approx(1 - 1 / ratio, rel=1e-12)
+    assert pi[0] == pytest.approx(pi[-1] * ratio ** (2 * valley + 1 - n), rel=1e-10, abs=0)
+
+
 @pytest.mark.parametrize("count", [600, 4000], ids=["short rows", "long rows"])
 def test_triplets_are_sorted_and_summed(count):
     rng = np.random.default_rng(1)
