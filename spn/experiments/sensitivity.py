@@ -23,6 +23,7 @@ from spn.core.net.names import get_statement
 from spn.core.note import Note, NoteKind
 from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, Row
+from spn.experiments.central_difference import differentiate_centrally
 from spn.experiments.paired import linear_combination
 from spn.experiments.runner import Context, Point, describe_unused, run
 from spn.io.loading import ModelSource
@@ -42,7 +43,6 @@ NOISE = 1e-11  # relative rounding error of an exact value
 # Factors by which the step shrinks where a measure is strongly curved.
 REFINEMENT = 64
 SIMULATED_REFINEMENT = 5
-BEND = 0.25  # relative disagreement of the two sides from which a large step is too coarse
 KINK = 1e-2  # relative disagreement of two formulas from which there is no derivative
 MAX_ROWS = 10  # that are printed by default
 LEGEND = (
@@ -82,7 +82,8 @@ def sensitivity(
     """Rank the parameters and the speeds of transitions and links by their effect on each measure.
 
     Exact results are differentiated by a fourth-order formula, simulated ones by a central
-    difference over ±5 %, or ±1 % if the slopes on its two sides differ. At the end of a range,
+    difference over ±5 %. That is taken of the measure, its logarithm or its reciprocal, whichever is
+    straightest, and over ±1 % if the slopes on its two sides still differ. At the end of a range,
     the difference is one-sided. Counts and Booleans change by 1, which counts as 100 % if they are 0.
     Other parameters are skipped if 0, and so are arrays and choices; a note names them.
     In a simulation, and wherever an exact method counts them, equal replicas change together.
@@ -445,10 +446,14 @@ def _differentiate(
         derivative = replace(derivative, value=value, error=spread + noise if has_error else None)
         if is_hidden:
             notes += (Note(HIDDEN, measures=(measure,)),)
-    elif {-1, 1} <= results.keys() and _bends(results, factor, measure):
-        derivative = replace(derivative, value=math.nan, error=None)
-        notes = (*notes, NOT_SMOOTH)
-    elif derivative.kind == "approximate":  # The large step adds an unknown truncation error.
+    elif {-1, 1} <= results.keys():
+        central = differentiate_centrally(results, measure, step, float(factor.value))
+        if central is not None:
+            derivative = replace(derivative, value=central.value, error=central.error)
+        else:
+            derivative = replace(derivative, value=math.nan, error=None)
+            notes = (*notes, NOT_SMOOTH)
+    if derivative.kind == "approximate":  # The large step adds an unknown truncation error.
         derivative = replace(derivative, error=None, digits=2)
     elasticity = derivative.scaled(
         float(factor.value or 1) / base[measure] if base[measure] else math.nan
@@ -469,15 +474,6 @@ def _differentiate(
         notes=notes,
     )
     return Row(coordinates, result)
-
-
-def _bends(results: Mapping[int, Result], factor: _Factor, measure: str) -> bool:
-    """Return whether the slopes on the two sides differ, as when the bottleneck changes."""
-    below, centre, above = (results[k][measure] for k in (-1, 0, 1))
-    bend = linear_combination([(1, results[-1]), (-2, results[0]), (1, results[1])], measure)
-    # Elasticities below 0.1 need no relative accuracy.
-    change = max(abs(above - below) / 2, 0.1 * abs(centre) * float(factor.step / factor.value))
-    return abs(bend.value) > BEND * change + 2 * (bend.error or 0.0)
 
 
 def _needs_smaller_step(row: Row) -> bool:

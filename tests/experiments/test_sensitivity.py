@@ -95,6 +95,21 @@ def test_simulated_elasticities_near_a_change_of_bottleneck(net, expected):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("load", [0.8, pytest.param(0.88, marks=pytest.mark.heavy)])
+def test_simulated_elasticity_of_a_busy_queue(load):
+    """A plain difference over ±5 % is 4 and 15 % too high. False alarms: below 1 in 1,000."""
+    model = spn.parse(f"""units none  param load : number = {load}  place q
+        timed arrive : -> q ~ exp(rate = load)  timed serve : q -> ~ uniform(0, 2) servers 1
+        measure length = E(#q)""")
+    point = load + 1e-20j  # for a complex-step derivative of the Pollaczek-Khinchine formula
+    length = point + point**2 * 2 / 3 / (1 - point)
+    expected = length.imag / 1e-20 * load / length.real
+    rows = spn.sensitivity(model, method="simulate", seed=1, n_jobs=1).rows
+    assert len(rows) == 3
+    for elasticity in (row.measures["elasticity"] for row in rows):
+        assert abs(abs(elasticity.value) - expected) < 1.5 * elasticity.error < 0.06 * expected
+
+
 def test_simulated_derivative_near_the_end_of_a_range():
     """A cycle takes 1 + 20 (1 - hit) ms, so the elasticity of its rate is 20 hit / 1.4."""
     model = spn.parse("""param hit : probability = 0.98  place a = 1, b, c
