@@ -78,6 +78,14 @@ LIGHT = {
         wait_in_mg1(0.8, 2),
         0.015,
     ),
+    # A sample cannot support all 80 controls, and often lacks some of the squares.
+    "many queues": (
+        """for i in 1..16 { place q[i]  timed arrive[i] : -> q[i] ~ exp(rate = 0.6)
+        timed s[i] : q[i] -> ~ lognormal(mean = 1, cv = 1.2) servers 1 }
+        measure x = sum(E(#q[i]) for i in 1..16)""",
+        16 * wait_in_mg1(0.6, 2.44),
+        0.02,
+    ),
     "throughput": (
         f"{POISSON.format(0.8)} timed s : q -> ~ det(1) servers 1  measure x = throughput(s)",
         0.8,

@@ -262,7 +262,7 @@ class Batches:
         noise = self.list_noise(n_batches) if n_batches - cut >= GROUPS else None
         adjusted = None
         if noise is not None and (controls := self.get_usable_controls()):
-            adjusted = subtract_noise(np.array(runs), noise @ controls.matrix, cut)
+            adjusted, used = subtract_noise(np.array(runs), noise @ controls.matrix, cut)
             # With less noise, a short transient shows sooner, and an unusual start is not taken for
             # a long one. But what is left has outliers, which must not cause a long cut by themselves.
             short = int(MAX_WARM_UP * n_batches / (1 + MAX_WARM_UP))
@@ -301,7 +301,7 @@ class Batches:
             return sample
         rows = group_runs(adjusted[:, cut:])
         controlled = replace(sample, rows=rows, later=_shifted_totals(list(adjusted), cut))
-        return replace(sample, controlled=controlled)
+        return replace(sample, controlled=controlled, used_controls=used.tolist())
 
     def get_usable_controls(self) -> Controls | None:
         """Return the control variates, once the runs are long enough to gain from them."""
@@ -477,9 +477,9 @@ def control_replications(sample: Sample, controls: Controls | None) -> Sample:
     rows, noise = (
         np.add.reduceat(x, starts).reshape(STREAMS, -1, x.shape[1]) for x in (each, sample.noise)
     )
-    adjusted = subtract_noise(rows, noise @ controls.matrix).reshape(-1, each.shape[1])
-    controlled = replace(sample, rows=regroup(adjusted, REPLICATIONS))
-    return replace(sample, controlled=controlled)
+    adjusted, used = subtract_noise(rows, noise @ controls.matrix)
+    controlled = replace(sample, rows=regroup(np.concatenate(adjusted), REPLICATIONS))
+    return replace(sample, controlled=controlled, used_controls=used.tolist())
 
 
 def settling_length(classes: Sequence[ClosedClass] | None) -> int:

@@ -93,7 +93,8 @@ def _estimate_share(
     rows = np.array([[[len(x), (x <= limit).sum()] for x in run] for run in runs], dtype=float)
     sample = Sample(rows=group_runs(rows), streams=len(runs), replications=len(runs))
     if controls is not None:
-        controlled = replace(sample, rows=group_runs(subtract_noise(rows, controls)))
+        adjusted, _ = subtract_noise(rows, controls)
+        controlled = replace(sample, rows=group_runs(adjusted))
         sample = replace(sample, batches=rows.shape[1], controlled=controlled)
     return sample.interval(lambda a: float(a[0]), confidence)
 

@@ -20,19 +20,15 @@ from spn.core.measure import FiringRate, Horizon, Passage, Reward, Throughput
 from spn.simulation.estimators import diagnosis
 from spn.simulation.estimators.assessment import Assessment
 from spn.simulation.estimators.batch_means import group_replications
-from spn.simulation.estimators.controls.regression import ROWS_PER_CONTROL
 from spn.simulation.estimators.convergence.facts import Problem
-from spn.simulation.estimators.convergence.tails import (
-    UnseenWaiting,
-    find_unseen_share,
-    has_light_square,
-)
+from spn.simulation.estimators.convergence.tails import UnseenWaiting, find_unseen_share
 from spn.simulation.estimators.estimands import Estimands
 from spn.simulation.estimators.intervals import compute_pseudo_values
 from spn.simulation.estimators.quantiles import QuantileInterval
 from spn.simulation.estimators.samples import Outcome, Sample, sum_activity
 
 MIN_ROWS = 16  # for a fit of two coefficients
+ROWS_PER_CONTROL = 4  # With fewer, the other controls would add more noise than they remove.
 
 type Bias = tuple[str, float, str]  # a measure, its bias in base units, and the cause
 
@@ -51,17 +47,35 @@ def check_heavy_tails(
         return
     if (unseen := _find_unseen(estimands, assessment, sample)) is None:
         return
+    biases = _find_biases(estimands, assessment, sample, unseen, controls)
+    controlled = {name for name, interval in assessment.intervals.items() if interval.gain > 1}
+    if controlled and controls is not None and isinstance(sample, Sample):
+        is_used = controls.matrix[:, list(sample.used_controls)].any(axis=1)
+        squared = {i for i, s in controls.sources.items() if s.square >= 0 and is_used[s.square]}
+        # An estimate that uses the square of a draw as a control has the true mean of that square.
+        if (rest := unseen.drop(squared)).heavy != unseen.heavy:
+            remaining = _find_biases(estimands, assessment, sample, rest, controls)
+            biases = {name: x for name, x in biases.items() if name not in controlled}
+            biases |= {name: x for name, x in remaining.items() if name in controlled}
+    for name, (bias, cause) in biases.items():
+        interval = assessment.intervals[name]
+        yield from diagnosis.check_heavy_tail(name, interval, bias, cause, estimands.precision)
+
+
+def _find_biases(
+    estimands: Estimands,
+    assessment: Assessment,
+    sample: Outcome,
+    unseen: UnseenWaiting,
+    controls: Controls | None,
+) -> dict[str, tuple[float, str]]:
+    """Return for each measure the larger of the two estimates of its bias, with the cause."""
+    if not unseen.heavy:
+        return {}
     biases = list(_apply_formula(estimands, sample, unseen))
     if controls is not None and isinstance(sample, Sample):
         biases += _extrapolate(estimands, assessment, sample, unseen, controls)
-    largest = {name: (bias, cause) for name, bias, cause in sorted(biases)}
-    # If the squares of the draws are controls, an estimate that uses them has their true mean.
-    is_corrected = all(has_light_square(estimands.facts.distribution(i)) for i in unseen.heavy)
-    for name, (bias, cause) in largest.items():
-        interval = assessment.intervals[name]
-        if is_corrected and interval.gain > 1:
-            continue
-        yield from diagnosis.check_heavy_tail(name, interval, bias, cause, estimands.precision)
+    return {name: (bias, cause) for name, bias, cause in sorted(biases)}
 
 
 def _find_unseen(

@@ -76,6 +76,8 @@ class Sample:
         The totals of the control variates in each row of ``each``, or else of ``rows``.
     controlled : Sample or None
         The same sample without the noise that control variates explain.
+    used_controls : sequence of int
+        The control variates that were subtracted there. A small sample cannot support all.
     """
 
     rows: Floats
@@ -98,6 +100,7 @@ class Sample:
     disagree: bool = False  # the long runs persistently have different means
     noise: Floats | None = None
     controlled: Sample | None = None
+    used_controls: Sequence[int] = ()
 
     def averages(self) -> Floats:
         """Return the averages of the rewards."""

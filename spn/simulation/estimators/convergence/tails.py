@@ -17,7 +17,8 @@ computes this bias, by which the interval is widened.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterator, Set
+from copy import copy
 from functools import cached_property, lru_cache
 
 import numpy as np
@@ -153,6 +154,14 @@ class UnseenWaiting:
         """Return whether more draws would only slowly reveal the second moment of a delay."""
         now, later = (self._find_unseen_share(i, n, 2, self.horizon) for n in (draws, 10 * draws))
         return now < MIN_LIGHT_DECAY * later
+
+    def drop(self, transitions: Set[int]) -> UnseenWaiting:
+        """Return a copy without the tails that only these transitions have drawn from."""
+        drawing = set(np.flatnonzero(self.draws).tolist())
+        groups = set(self.facts.groups[sorted(drawing - transitions)].tolist())
+        rest = copy(self)
+        rest.heavy = [i for i in self.heavy if self.facts.groups[i] in groups]
+        return rest
 
     def estimate_missing(self, reward: Reward, mean: float) -> tuple[float, str]:
         """Return what the `mean` of a queue's reward lacks, and the transition that causes most."""
