@@ -108,9 +108,12 @@ def decide_on_precision(assessment: Assessment, sample: Outcome, *, is_steady: b
 
     # Unreliable intervals cannot predict the required size, so the sample then at least doubles.
     growth = assessment.plan_growth(MIN_PLANNED_GROWTH if is_reliable else 2.0)
-    if sample.forgets_slowly and assessment.effort >= LONG_RUN:
-        # The interval includes a bias of the warm-up, which a doubling may remove altogether.
-        # Without this limit, round robin with 256 workers can run twice as long as needed.
+    # The interval includes a bias of the warm-up, which a doubling may remove altogether.
+    # Without this limit, round robin with 256 workers can run twice as long as needed.
+    is_biased = sample.forgets_slowly and assessment.effort >= LONG_RUN
+    # The gain from control variates rises with the length of the batches, so a plan overshoots too.
+    is_controlled = any(interval.gain > 1 for interval in assessment.relevant().values())
+    if is_biased or (is_controlled and assessment.effort >= MATURE_EFFORT):
         growth = [min(factor, 2.0) for factor in growth]
     return Decision(growth)
 
