@@ -10,6 +10,7 @@ from scipy.integrate import quad
 
 import spn
 from spn.simulation.control import Control
+from spn.simulation.estimators import diagnosis
 from spn.simulation.estimators.controls.hazards import tabulate_hazard
 from spn.simulation.estimators.controls.plan import MAX_CONTROLS, plan_controls
 from spn.simulation.estimators.controls.regression import subtract_noise
@@ -110,16 +111,28 @@ def test_regression_recovers_a_known_dependence():
     rng = np.random.default_rng(1)
     controls = rng.normal(size=(4, 100, 3))
     values = 5 + 10 * controls[..., 0] + rng.normal(scale=0.1, size=(4, 100))
-    adjusted = subtract_noise(np.stack([np.ones_like(values), values], axis=2), controls)
+    adjusted, _ = subtract_noise(np.stack([np.ones_like(values), values], axis=2), controls)
     assert adjusted[..., 1].std() == pytest.approx(0.1, rel=0.15)
     assert adjusted[..., 1].mean() == pytest.approx(5, abs=0.02)
+
+
+def test_useless_controls_add_little_noise():
+    """Least squares on 150 rows would raise the variance by 61 / 88."""
+    rng = np.random.default_rng(1)
+    controls = rng.normal(size=(4, 50, 60))
+    residuals = rng.normal(size=(4, 50))
+    values = 100 + 10 * controls[..., 59] + residuals
+    adjusted, used = subtract_noise(np.stack([np.ones_like(values), values], axis=2), controls)
+    assert adjusted[..., 1].var() < 1.35 * residuals.var()
+    assert 59 in used and len(used) < 5
 
 
 def test_control_that_has_missed_its_jump_is_not_used():
     """Until a failure occurs, its control only falls, in step with the duration of a batch."""
     durations = np.random.default_rng(1).uniform(9, 11, size=(4, 100, 1))
     rows = np.concatenate([durations, np.full_like(durations, 10)], axis=2)
-    assert np.array_equal(subtract_noise(rows, -1e-6 * durations), rows)
+    adjusted, used = subtract_noise(rows, -1e-6 * durations)
+    assert np.array_equal(adjusted, rows) and not used.size
 
 
 @pytest.mark.parametrize(
@@ -207,6 +220,25 @@ def test_heavy_tail_widens_the_interval_of_a_closed_net():
     assert abs(result["x"] - (0.5 + 0.25 * second_moment)) <= result.measures["x"].error
 
 
+@pytest.mark.parametrize(
+    ("queues", "replications", "is_allowed_for"), [(1, 512, False), (16, 64, True)]
+)
+def test_moderate_tail_is_allowed_for_unless_its_square_is_used(
+    monkeypatch, queues, replications, is_allowed_for
+):
+    """64 replications support 24 controls, and 16 queues have 32 that come before the squares."""
+    causes = []
+    monkeypatch.setattr(
+        diagnosis, "check_heavy_tail", lambda *arguments: causes.append(arguments[3]) or ()
+    )
+    model = parse(f"""for i in 1..{queues} {{ place q[i]  timed arrive[i] : -> q[i] ~ exp(rate = 0.7)
+        timed serve[i] : q[i] -> ~ lognormal(mean = 1, cv = 1) servers 1 }}
+        measure x = E(#q[1])""")
+    result = spn.simulate(model, seed=1, horizon=2000, replications=replications)
+    assert get_gain(result) > 1
+    assert bool(causes) == is_allowed_for
+
+
 SECOND_CAUSE = """place up = 2, down, calm = 1, alarm, fire
     timed fail : up -> down ~ exp(mean = 20000) servers inf
     timed fix : down -> up ~ exp(mean = 10) servers 1
@@ -230,9 +262,10 @@ def test_repair_after_the_target_is_not_reported_as_unfired():
     assert not spn.simulate(model, seed=1).notes
 
 
-def test_rare_loss_is_controlled_on_the_way_to_it():
-    model = parse("""place door, q  timed arrive : -> door ~ exp(rate = 0.5)
-        immediate enter : door -> q priority 2 when #q < 8  immediate drop : door ->
+@pytest.mark.parametrize("has_room", ["#q < 8", "#q != 8"])
+def test_rare_loss_is_controlled_on_the_way_to_it(has_room):
+    model = parse(f"""place door, q  timed arrive : -> door ~ exp(rate = 0.5)
+        immediate enter : door -> q priority 2 when {has_room}  immediate drop : door ->
         timed serve : q -> ~ exp(mean = 1) servers 1  measure x = throughput(drop)""")
     result = spn.simulate(model, seed=1, precision=0.03)
     assert abs(result["x"] - 0.5 * 0.5**9 / (1 - 0.5**9)) <= 2 * result.measures["x"].error

@@ -16,7 +16,6 @@ from spn.core.compiled.controls import Controls, Source
 from spn.core.expr.nodes import (
     COMPARISONS,
     LOGICAL,
-    ONE,
     BinaryOp,
     Node,
     Tokens,
@@ -37,9 +36,7 @@ from spn.core.measure import (
 )
 from spn.core.net.joint import column_uses
 from spn.core.net.model import (
-    INPUT,
     OUTPUT,
-    Arc,
     Immediate,
     Memory,
     Net,
@@ -53,13 +50,18 @@ from spn.core.net.names import get_array
 from spn.core.net.timers import find_timers
 from spn.simulation.engines.direct import find_clock_rate
 from spn.simulation.estimators.controls.hazards import tabulate_hazard
-from spn.simulation.estimators.controls.triggers import find_triggers, list_approaches
+from spn.simulation.estimators.controls.triggers import (
+    find_empty_places,
+    find_triggers,
+    list_approaches,
+)
 from spn.simulation.estimators.convergence.tails import has_light_square
 from spn.structural.bounds import bounds
 
-# These values are judgements. A regression has 192 to 384 rows, and each control should have four.
+# These values are judgements. A regression has 192 to 384 rows, and each control should have two.
 MAX_CONTROLS = 96
 MAX_WEIGHTS = 4  # of one transition; each adds a few percent to the time of its firings
+KNOTS = (9, 27, 3)  # tokens at which the weight of a tail may bend, the most useful first
 MIN_QUEUE = 3  # tokens that a place must be able to hold to serve as a weight
 MAX_EVENTS = 4  # With more measured events than this, they are the bins of a distribution.
 MAX_SEARCHED = 400  # transitions of a net in which queues and events are looked for
@@ -144,8 +146,9 @@ def _choose_weights(
             own = [*queues[:1], *approaches, *queues[1:]][: max(MAX_WEIGHTS, 1 + len(approaches))]
         elif has_tail and queues:
             # A draw matters most for a tail while the queue is near its threshold, which a
-            # straight line cannot express. This doubles the gain for a 99th percentile.
-            own = [queues[0], call("sqrt", queues[0]), *queues[1:]][:MAX_WEIGHTS]
+            # straight line cannot express.
+            bends = [call("min", queues[0], k) for k in KNOTS]
+            own = [queues[0], *bends, *queues[1 : MAX_WEIGHTS - 1]]
         weights[i] = own[:most]
     return weights
 
@@ -223,8 +226,7 @@ def _find_queues(net: Net, sources: Mapping[int, Source], count: int) -> dict[in
     users = group_pairs((arc.place, t) for t in net.transitions for arc in t.arcs)
     most = bounds(net).most
     served = {arc.place for t in net.transitions for arc in t.arcs if arc.kind is not OUTPUT}
-    # A place that only feeds a choice is empty whenever time passes.
-    served -= {arc.place for t in net.transitions if (arc := _find_only_condition(t))}
+    served -= find_empty_places(net)
 
     def search(start: Transition) -> Iterator[str]:
         # The branches of a choice must get the same weights, so only their inputs count.
@@ -245,13 +247,6 @@ def _find_queues(net: Net, sources: Mapping[int, Source], count: int) -> dict[in
         return [Tokens(p) for p in islice(queues, count)]
 
     return {i: select(i) for i in sources}
-
-
-def _find_only_condition(t: Transition) -> Arc | None:
-    """Return the arc of an immediate transition that needs only one token to be enabled."""
-    arcs = [arc for arc in t.arcs if arc.kind is not OUTPUT]
-    is_free = isinstance(t, Immediate) and t.guard is None and len(arcs) == 1
-    return arcs[0] if is_free and arcs[0].kind is INPUT and arcs[0].multiplicity == ONE else None
 
 
 def _find_triggers(

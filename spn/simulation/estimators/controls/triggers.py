@@ -6,7 +6,7 @@ a valid control, so a poor guess costs only time.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from itertools import chain, islice
 
 from spn.core.compiled.dependency import all_token_changes
@@ -30,13 +30,22 @@ from spn.core.expr.nodes import (
     children,
     constant,
     exact,
+    map_expression,
     places_of,
     rebuild_expression,
     walk,
 )
 from spn.core.grouping import group_pairs, index_items
 from spn.core.net.enabling import enabling_condition
-from spn.core.net.model import INPUT, Immediate, Net, Timed, find_arc_places
+from spn.core.net.model import (
+    INPUT,
+    OUTPUT,
+    Immediate,
+    Net,
+    Timed,
+    find_arc_places,
+    immediate_transitions,
+)
 
 # The kernel evaluates each condition whenever one of its places changes, so there must be few.
 MAX_NODES = 200  # of all conditions together
@@ -45,6 +54,16 @@ DISTANCES = (1, 3, 9, 27)  # in tokens; the busier a queue, the further away its
 MAX_IMMEDIATES = 2  # between a timed firing and the event
 
 type Changes = Mapping[str, int]
+
+
+def find_empty_places(net: Net) -> set[str]:
+    """Return the places that are empty whenever time passes, since one token enables an immediate."""
+    places = set()
+    for t in immediate_transitions(net):
+        match [arc for arc in t.arcs if arc.kind is not OUTPUT]:
+            case [arc] if t.guard is None and arc.kind is INPUT and arc.multiplicity == ONE:
+                places.add(arc.place)
+    return places
 
 
 def _build_firing_condition(net: Net, t: Immediate) -> Node:
@@ -72,9 +91,12 @@ def find_triggers(net: Net, events: Iterable[Node | Immediate]) -> dict[int, Nod
         for x in events
     )
     found = list(islice(pairs, MAX_TRIGGERS + 1))
+    # A trigger that can never hold would distort the distance from the event.
+    empty = find_empty_places(net)
+    possible = ((t, x) for t, any_time in found if constant(x := _set_empty(any_time, empty)) != 0)
     triggers = {
         t: balanced_tree(BinaryOp.OR, list(dict.fromkeys(conditions)))
-        for t, conditions in group_pairs(found).items()
+        for t, conditions in group_pairs(possible).items()
     }
     size = sum(1 for condition in set(triggers.values()) for _ in walk(condition))
     if len(found) > MAX_TRIGGERS or size > MAX_NODES:
@@ -82,6 +104,12 @@ def find_triggers(net: Net, events: Iterable[Node | Immediate]) -> dict[int, Nod
     # A condition looks one firing ahead, perhaps to a marking that cannot occur.
     programs = Programs(index_items(p.name for p in net.places))
     return {t: x for t, x in triggers.items() if programs.is_defined(programs.add(x))}
+
+
+def _set_empty(condition: Node, places: Set[str]) -> Node:
+    """Simplify a condition for the markings in which some places are empty."""
+    known = map_expression(condition, lambda count: Number(0) if count.place in places else count)
+    return _look_ahead(fold(known), {})
 
 
 def _list_triggers(net: Net, event: Node, later: Sequence[Immediate]) -> Iterator[tuple[int, Node]]:
@@ -129,7 +157,7 @@ def _look_ahead(node: Node, changes: Changes) -> Node:
         return node + changes[node.place] if node.place in changes else node
     if isinstance(node, Binary) and (change := _find_change(node, changes)) is not None:
         # In this form, the failures of all the disks in a sum share one condition.
-        limit = fold(node.right - Number(exact(change)))
+        limit = fold(node.right - Number(exact(change))) if change else node.right
         is_certain = (
             isinstance(node.left, Tokens) and node.op is BinaryOp.GE and constant(limit) == 0
         )
