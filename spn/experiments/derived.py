@@ -17,6 +17,9 @@ from spn.core.result_table import MODEL, ResultTable, Row
 from spn.experiments.paired import linear_combination
 
 PLATEAU = 0.05  # a curve has saturated once it stays within this fraction of its maximum
+CORRECTED = Note(
+    "the differences and ratios use control variates, so they are more precise than those of the values"
+)
 
 
 def is_scaling(table: ResultTable, over: str) -> bool:
@@ -51,13 +54,19 @@ def add_differences(table: ResultTable, along: str) -> ResultTable:
     """
     columns = {}
     sentences = []
+    is_corrected = False
     baseline = table.label({along: table[along][0]})
     for _, (base, *others) in table.along(along):
         for row in others:
             if base.result and row.result:
                 gap = linear_combination(
-                    [(1, row.result), (-1, base.result)], table.measure, len(others)
+                    [(1, row.result), (-1, base.result)],
+                    table.measure,
+                    len(others),
+                    may_correct=True,
                 )
+                plain = row.result[table.measure] - base.result[table.measure]
+                is_corrected |= abs(gap.value - plain) > 0
                 gap = replace(gap, unit=difference_unit(gap.unit))
                 ratio = _ratio(row.result, base.result, table.measure, len(others))
                 columns[id(row)] = {"difference": gap, "ratio": ratio}
@@ -76,7 +85,8 @@ def add_differences(table: ResultTable, along: str) -> ResultTable:
         for gap in gaps
         if gap.note and not gap.is_provisional
     ]
-    table = replace(table, notes=merge_notes([*table.notes, *doubts]))
+    remarks = [CORRECTED] if is_corrected else []
+    table = replace(table, notes=merge_notes([*table.notes, *doubts, *remarks]))
     if len(sentences) != 1:
         sentences = [f"Differences and ratios are relative to {baseline}."]
     return _add_columns(table, lambda row: columns.get(id(row), {})).annotate(*sentences)
@@ -153,8 +163,12 @@ def _ratio(result: Result, base: Result, measure: str, comparisons: int = 1) -> 
     """Estimate a ratio, with its error by the delta method."""
     scale = 1 / base[measure] if base[measure] else math.nan
     ratio = result[measure] / base[measure] if base[measure] else math.nan
-    linear = linear_combination([(scale, result), (-ratio * scale, base)], measure, comparisons)
+    linear = linear_combination(
+        [(scale, result), (-ratio * scale, base)], measure, comparisons, may_correct=True
+    )
     error = None if result is base else linear.error
+    if error and linear.confidence:  # The sum is 0, unless control variates have corrected it.
+        ratio += linear.value
     return replace(linear, value=ratio, error=error, unit="", unit_factor=1.0, digits=3, note="")
 
 

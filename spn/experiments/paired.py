@@ -16,11 +16,14 @@ from spn.core.note import Note
 from spn.core.result import NOT_CONVERGED, Estimate, Result
 from spn.core.special import student
 from spn.routes.jobs.delays import bound_delays
-from spn.simulation.common_random_numbers import PairedEstimation, check_time_averages
+from spn.simulation.common_random_numbers import MAX_ROWS, PairedEstimation, check_time_averages
 from spn.simulation.control import Control
+from spn.simulation.estimators.batch_means import fold_replications
+from spn.simulation.estimators.controls.regression import subtract_noise
 from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, RULE_OF_THREE
 from spn.simulation.estimators.estimands import PRECISION
-from spn.simulation.estimators.intervals import interval
+from spn.simulation.estimators.intervals import Interval, interval
+from spn.simulation.estimators.samples import Sample
 from spn.simulation.options import SimulationOptions, check_options, check_types
 from spn.solvers import Simulation, Solver
 
@@ -88,13 +91,18 @@ class PairedSimulation(Solver):
 
 
 def linear_combination(
-    terms: Sequence[tuple[float, Result]], measure: str, comparisons: int = 1
+    terms: Sequence[tuple[float, Result]],
+    measure: str,
+    comparisons: int = 1,
+    *,
+    may_correct: bool = False,
 ) -> Estimate:
     """Estimate a weighted sum of one measure over different points of an experiment.
 
     Paired results are combined replication by replication. Otherwise sampling errors add in
     quadrature and numerical errors linearly. The interval is widened so that `comparisons` such
-    intervals hold simultaneously (Bonferroni).
+    intervals hold simultaneously (Bonferroni). With `may_correct`, the control variates of paired
+    results can move the value away from the sum of theirs, and narrow its interval.
     """
     weighted = [(weight, result.measures[measure]) for weight, result in terms]
     total = replace(weighted[0][1], value=sum(w * e.value for w, e in weighted), note="")
@@ -115,7 +123,12 @@ def linear_combination(
         error = sum(map(abs, errors))
     else:
         weights = [w for w, _ in terms]
-        error = _half_width(np.dot(weights, samples).tolist(), level)
+        combined = np.dot(weights, samples)
+        error = _half_width(combined.tolist(), level)
+        is_correctable = may_correct and 0 < error < math.inf
+        if is_correctable and (narrow := _use_controls(terms, measure, combined, level)):
+            total = replace(total, value=total.value + narrow.value - float(combined.mean()))
+            error = narrow.half_width
         observations = np.array([result.details["observations"][measure] for _, result in terms])
         if variance := unseen_variance(observations, weights):
             n = observations.shape[1]
@@ -128,6 +141,24 @@ def linear_combination(
     return replace(
         total, kind="statistical", method=Simulation.name, error=error, confidence=confidence
     )
+
+
+def _use_controls(
+    terms: Sequence[tuple[float, Result]], measure: str, combined: Floats, confidence: float
+) -> Interval | None:
+    """Regress the `combined` pseudo-values on the controls of all terms; None if that gains nothing."""
+    controls = [np.array(r.details["controls"]) for _, r in terms if "controls" in r.details]
+    if not controls:
+        return None
+    # A small sample uses only the first controls, so the models take turns.
+    ranks = np.concatenate([np.arange(x.shape[2]) for x in controls])
+    rows = fold_replications(np.column_stack([np.ones_like(combined), combined]), MAX_ROWS)
+    adjusted, _ = subtract_noise(rows, np.dstack(controls)[..., np.argsort(ranks, kind="stable")])
+    plain = Sample(rows=np.concatenate(rows), streams=1, replications=len(combined))
+    sample = replace(plain, controlled=replace(plain, rows=np.concatenate(adjusted)))
+    size = sum(abs(weight * result[measure]) for weight, result in terms)
+    narrow = sample.interval(lambda means: float(means[0]), confidence, lambda _: size)
+    return narrow if narrow.gain > 1 else None
 
 
 def unseen_variance(observations: Floats, weights: Sequence[float]) -> float:
@@ -155,7 +186,7 @@ def significant_difference(
     noise: float = UNREPORTED_ERROR,
 ) -> float:
     """Return `second` minus `first`, or 0 if their errors could explain the difference."""
-    gap = linear_combination([(1, second), (-1, first)], measure, comparisons)
+    gap = linear_combination([(1, second), (-1, first)], measure, comparisons, may_correct=True)
     if gap.is_provisional:
         return 0.0
     size = min(abs(first[measure]), abs(second[measure]))

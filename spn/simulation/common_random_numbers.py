@@ -29,7 +29,9 @@ from spn.routes.jobs.delays import bound_delays
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Engine
 from spn.simulation.estimators.base import Estimation
+from spn.simulation.estimators.batch_means import fold_replications
 from spn.simulation.estimators.checks import Checks
+from spn.simulation.estimators.controls.plan import plan_controls
 from spn.simulation.estimators.convergence.facts import Problem
 from spn.simulation.estimators.horizon_delays import HorizonDelayEstimation
 from spn.simulation.estimators.samples import Outcome, Sample
@@ -42,6 +44,8 @@ LARGEST_BLOCK = 4096
 # the quantiles at 0 and 1 may be infinite
 MIN_UNIFORM = 2.0**-54
 MAX_UNIFORM = 1 - 2.0**-53
+MIN_CONTROLLED = 32  # replications from which differences use control variates
+MAX_ROWS = 128  # into which they are summed for that; a result stores the controls of each row
 Key = tuple[int, int]  # seed, replication
 
 
@@ -157,12 +161,27 @@ class PairedEstimation(HorizonDelayEstimation):
         )
 
     def _use_controls(self) -> None:
-        """Do without control variates, since a difference cancels the same noise."""
+        """Accumulate control variates for differences, but do not adjust the values themselves.
+
+        The errors of separate fits would not cancel, and can exceed a small difference.
+        """
+        if not self.simulator.first and (self.options.replications or 0) >= MIN_CONTROLLED:
+            self.simulator.use_controls(plan_controls(self.simulator.compiled, self.model.measures))
 
     def _details(self, sample: Outcome) -> dict[str, Any]:
         assert isinstance(sample, Sample)
+        details = describe_replications(self, self._select_rewards(sample))
+        controls = self.simulator.controls
+        if (
+            controls is not None
+            and sample.noise is not None
+            and len(sample.noise) >= MIN_CONTROLLED
+        ):
+            details["controls"] = (
+                fold_replications(sample.noise, MAX_ROWS) @ controls.matrix
+            ).tolist()
         return {
-            **describe_replications(self, self._select_rewards(sample)),
+            **details,
             "firings": self.control.firings,
             "interrupted": self.control.interrupted,
         }

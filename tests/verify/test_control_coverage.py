@@ -223,3 +223,22 @@ def test_coverage_with_heavy_tails(name):
     converged = [x for x, r in zip(covers, results, strict=True) if r.converged]
     assert sum(converged) >= 0.9 * len(converged)
     assert len(converged) >= 0.75 * SEEDS  # Giving up would be an easy way to cover.
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "horizon"),
+    [((2.55, 3), (2.55, 4), 1000), ((0.8, 1), (0.84, 1), 1000), ((0.8, 1), (0.802, 1), 300)],
+    ids=["another server", "5 % more load", "nearly equal"],
+)
+def test_coverage_of_paired_differences(first, second, horizon):
+    text = """units none  place q, free = 150  timed arrive : free -> q ~ exp(rate = {}) servers 1
+        timed s : q -> free ~ exp(mean = 1) servers {}  measure x = E(#q)"""
+    models = {"first": text.format(*first), "second": text.format(*second)}
+    a, b = (spn.solve(spn.parse(f"{x} over 0..{horizon}"))["x"] for x in models.values())
+    models = {name: spn.parse(x) for name, x in models.items()}
+    options = {"horizon": horizon, "difference": True, "n_jobs": 1}
+    rows = [spn.compare(models, seed=seed, **options).rows[1] for seed in range(SEEDS)]
+    for name, expected in {"difference": b - a, "ratio": b / a}.items():
+        covers = sum(abs(row[name] - expected) <= row.measures[name].error for row in rows)
+        print(f"{name}: {covers} of {SEEDS} cover")
+        assert covers >= 0.92 * SEEDS

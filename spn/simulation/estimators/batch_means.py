@@ -466,6 +466,13 @@ def group_replications(each: Floats) -> Floats:
     return each if len(each) < 2 * REPLICATIONS else regroup(each, REPLICATIONS)
 
 
+def fold_replications(each: Floats, most: int) -> Floats:
+    """Sum replications into at most so many rows, in an array of shape (folds, rows, columns)."""
+    count = min(most, len(each) - len(each) % STREAMS)
+    starts = np.arange(count) * len(each) // count
+    return np.asarray(np.add.reduceat(each, starts).reshape(STREAMS, -1, each.shape[1]))
+
+
 def control_replications(sample: Sample, controls: Controls | None) -> Sample:
     """Add to a sample of replications its form without the noise that control variates explain."""
     if controls is None or sample.noise is None or len(sample.each) < REPLICATIONS:
@@ -473,10 +480,7 @@ def control_replications(sample: Sample, controls: Controls | None) -> Sample:
     # A passage time can be infinite. The estimator then does not use the interval.
     each = np.where(np.isfinite(sample.each), sample.each, 0.0)
     count = min(MAX_FITTED_ROWS, len(each) - len(each) % REPLICATIONS)
-    starts = np.arange(count) * len(each) // count
-    rows, noise = (
-        np.add.reduceat(x, starts).reshape(STREAMS, -1, x.shape[1]) for x in (each, sample.noise)
-    )
+    rows, noise = (fold_replications(x, count) for x in (each, sample.noise))
     adjusted, used = subtract_noise(rows, noise @ controls.matrix)
     controlled = replace(sample, rows=regroup(np.concatenate(adjusted), REPLICATIONS))
     return replace(sample, controlled=controlled, used_controls=used.tolist())

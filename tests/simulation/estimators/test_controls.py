@@ -270,3 +270,18 @@ def test_rare_loss_is_controlled_on_the_way_to_it(has_room):
     result = spn.simulate(model, seed=1, precision=0.03)
     assert abs(result["x"] - 0.5 * 0.5**9 / (1 - 0.5**9)) <= 2 * result.measures["x"].error
     assert get_gain(result) > 10
+
+
+def test_paired_difference_is_corrected():
+    text = """param k : count = 3  place q, free = 100
+        timed arrive : free -> q ~ exp(rate = 2.55) servers 1
+        timed serve : q -> free ~ exp(mean = 1) servers k  measure x = E(#q)"""
+    few, many = spn.sweep(parse(f"{text} over 0..1000"), {"k": [3, 4]}, n_jobs=1)["x"]
+    table = spn.compare(parse(text), {"k": [3, 4]}, horizon=1000, difference=True, seed=1, n_jobs=1)
+    gap, ratio = (table.rows[1].measures[name] for name in ("difference", "ratio"))
+    assert abs(gap.value - (many - few)) <= 1.5 * gap.error
+    assert abs(ratio.value - many / few) <= 1.5 * ratio.error
+    # Pairing alone cannot remove more noise than the quieter model has.
+    busy, quiet = (row.measures["x"].error for row in table.rows)
+    assert gap.error < (busy - quiet) / 2
+    assert "control variates" in str(table)
