@@ -244,10 +244,12 @@ def describe_marking(marking: Mapping[str, int], limit: int = 5) -> str:
     for place, n in marking.items():
         if not n:
             continue
-        noun, where = "token", place
+        noun = "token"
+        where = place
         # A place of a lumped net, such as [*]{up[*]}, counts the replicas that are in one state.
         if lumped := re.fullmatch(r".*\*.*?\{(.*)\}", place):
-            noun, where = "replica", f"state ({lumped[1].replace('[*]', '') or 'empty'})"
+            noun = "replica"
+            where = f"state ({lumped[1].replace('[*]', '') or 'empty'})"
         terms.append(f"{n if noun == previous_noun else count(n, noun)} in {where}")
         previous_noun = noun
     if len(terms) > limit:

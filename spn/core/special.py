@@ -24,8 +24,10 @@ def f_tail(ratio: float, numerator: float, denominator: float) -> float:
     odds = ratio * numerator / denominator
     if not 0 < odds < math.inf:
         return math.nan if math.isnan(odds) else float(odds <= 0)
-    a, b = denominator / 2, numerator / 2
-    x, y = 1 / (1 + odds), odds / (1 + odds)
+    a = denominator / 2
+    b = numerator / 2
+    x = 1 / (1 + odds)
+    y = odds / (1 + odds)
     front = math.exp(a * math.log(x) + b * math.log(y) - _log_beta(a, b))
     if x < (a + 1) / (a + b + 2):
         return front * _beta_fraction(a, b, x) / a

@@ -84,7 +84,8 @@ class _Curve:
 
     def is_worse(self, x: float, other: float, noise: float = UNREPORTED_ERROR) -> bool:
         """Return whether `x` has no result, fails, or is significantly worse than `other`."""
-        first, second = self.rows[x].result, self.rows[other].result
+        first = self.rows[x].result
+        second = self.rows[other].result
         if not (first and second and self.is_measured(x)) or self.rows[x].meets is False:
             return True
         gain = significant_difference(first, second, self.measure, COMPARISONS, noise)

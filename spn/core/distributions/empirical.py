@@ -60,7 +60,8 @@ class Empirical(Distribution):
         if total <= 0:
             raise ValueError("the weights of empirical sum to 0")
         is_possible = weights > 0
-        floats, weights = floats[is_possible], weights[is_possible]
+        floats = floats[is_possible]
+        weights = weights[is_possible]
         shares = weights / total
         assign(
             self,

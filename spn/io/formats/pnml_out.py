@@ -153,7 +153,8 @@ def _format_arcs(
     for name, own in arcs.items():
         for kind, weights in zip(_KINDS, (own.takes, own.below, own.gives), strict=True):
             for place, weight in weights.items():
-                source, target = places[place], transitions[name]
+                source = places[place]
+                target = transitions[name]
                 if kind is ArcKind.OUTPUT:
                     source, target = target, source
                 inside = _graphics(points, kind, name, place)

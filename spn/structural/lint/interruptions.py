@@ -283,7 +283,8 @@ def _ask_about_conditions(net: Net, ageing: Sequence[Timed]) -> Iterator[Diagnos
 
 
 def _ask_about_flicker(t: Timed, cause: Transition) -> Diagnostic:
-    name, other = get_statement(t.name), get_statement(cause.name)
+    name = get_statement(t.name)
+    other = get_statement(cause.name)
     resets = f"resets {write_relative(t.name, cause)}"
     restart = add(resets, cause)
     resume = accept("W0314", t)

@@ -91,7 +91,8 @@ def _check_rival_queues(net: Net, place: str) -> Iterator[Diagnostic]:
     rivals = [t for t in immediate_transitions(net) if resources & find_arc_places(t, INPUT)]
     for pair in combinations(rivals, 2):
         t, u = pair if place in find_arc_places(pair[0], INPUT) else pair[::-1]
-        own, theirs = find_arc_places(t, INPUT), find_arc_places(u, INPUT)
+        own = find_arc_places(t, INPUT)
+        theirs = find_arc_places(u, INPUT)
         others = sorted((theirs - own) & ordered)
         if place in own - theirs and own & theirs and others and _are_peers(net, t, u):
             yield Diagnostic(

@@ -375,9 +375,11 @@ def _draw_badges(node: Node, box: Box) -> Iterator[Shape]:
     """Yield the letters of the timers: inside a bar, or on top of a box, where few arcs end."""
     for k, number in enumerate(node.timers):
         if node.is_box:
-            x, y = box.left + (2 * k + 1.6) * BADGE_RADIUS, box.top - BADGE_RADIUS / 3
+            x = box.left + (2 * k + 1.6) * BADGE_RADIUS
+            y = box.top - BADGE_RADIUS / 3
         else:
-            x, y = box.centre[0], box.top + (2 * k + 1.1) * BADGE_RADIUS
+            x = box.centre[0]
+            y = box.top + (2 * k + 1.1) * BADGE_RADIUS
         letter = name_timer(number)
         size = min(NOTE_SIZE, 1.5 * BADGE_RADIUS / text_width(letter, 1))
         yield Circle(x, y, BADGE_RADIUS, fill=choose_timer_ink(number), css="badge")

@@ -185,7 +185,8 @@ class StormCheck:
         backlog = 0
         for engine in _run_in_steps(compile_net(start).trajectory(0), firings):
             if (tokens := _count_backlog(queue, engine)) > backlog:
-                fullest, backlog = engine.marking, tokens
+                fullest = engine.marking
+                backlog = tokens
             if backlog >= target:
                 break
         else:
