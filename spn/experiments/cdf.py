@@ -10,6 +10,8 @@ from itertools import pairwise
 from numbers import Real
 from typing import Any
 
+import numpy as np
+
 from spn.core import budget
 from spn.core.errors import AnalysisError, make_error, require
 from spn.core.expr.nodes import Node, exact
@@ -109,7 +111,7 @@ def cdf(
     # The value at time 0 is often constant, which a simulation would take long to confirm.
     targets = {"absolute": absolute, "precise_for": list(times)[1:]}
     result = evaluate(bodies, **targets | options)
-    result = merge_point_notes(result, list(times))
+    result = _remove_dips(merge_point_notes(result, list(times)))
     result = replace(result, measures={name: _clip(e) for name, e in result.measures.items()})
     beyond = _find_remainder(result)
     table = split_result(
@@ -123,6 +125,15 @@ def cdf(
         beyond=beyond,
         half_widths=[e.error for e in result.measures.values()],
     )
+
+
+def _remove_dips(result: Result) -> Result:
+    """Make a curve monotone, since control variates correct only some of its points."""
+    if result.method != Simulation.name:
+        return result
+    heights = np.minimum(np.maximum.accumulate([result[name] for name in result.measures]), 1.0)
+    points = zip(result.measures.items(), heights.tolist(), strict=True)
+    return replace(result, measures={name: replace(e, value=x) for (name, e), x in points})
 
 
 def _find_remainder(result: Result) -> float:

@@ -48,6 +48,7 @@ PRECISION = 0.002  # target half-width of the confidence interval of each probab
 STALENESS_PRECISION = 0.01
 PILOT_SEED = 0  # An exact result must have the same rows every time.
 SUM_TOLERANCE = 1e-6  # The shares of a simulation come from one sample, so they too sum to one.
+MAX_GAP = 3  # half-widths by which control variates can have moved a probability
 TOLERANCE = 1e-9  # relative tolerance for non-integer values
 
 
@@ -139,6 +140,7 @@ def histogram(
     result = solve_shares(binned, method, precision, options)
     if not isinstance(average, Staleness):
         _reject_divergence(average, text, result, model)
+    result = balance_shares(result, [m.name for m in measures], is_complete=True)
     estimates = [result.measures[m.name] for m in measures]
     assert_sums_to_one(estimates, result)
     used = _list_shown_bins(ranges, estimates)
@@ -202,6 +204,24 @@ def solve_shares(model: Model, method: str, precision: float, options: Mapping[s
         message = "some probabilities rest on a few episodes, so their intervals are rough"
         notes.append(Note(message, NoteKind.UNRELIABLE_INTERVAL))
     return replace(result, notes=tuple(notes))
+
+
+def balance_shares(result: Result, names: Sequence[str], *, is_complete: bool) -> Result:
+    """Make the probabilities of disjoint events sum to one, or to at most one unless `is_complete`.
+
+    Control variates correct only some of them. As in least squares, each takes a part of the
+    resulting gap in proportion to its variance. A gap beyond the intervals is a fault, and remains.
+    """
+    errors = {name: min(result.measures[name].error or 0.0, result[name]) for name in names}
+    gap = 1 - math.fsum(result[name] for name in names)
+    is_explained = TOLERANCE < abs(gap) <= MAX_GAP * sum(errors.values())
+    if not (result.method == Simulation.name and is_explained and (is_complete or gap < 0)):
+        return result
+    shift = gap / sum(error**2 for error in errors.values())
+    values = {name: max(0.0, result[name] + shift * error**2) for name, error in errors.items()}
+    total = math.fsum(values.values())  # above 1 only if a value was cut off at 0
+    balanced = {name: replace(result.measures[name], value=x / total) for name, x in values.items()}
+    return replace(result, measures={**result.measures, **balanced})
 
 
 def assert_sums_to_one(shares: Sequence[Estimate], result: Result, rest: float = 0.0) -> None:

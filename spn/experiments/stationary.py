@@ -27,7 +27,7 @@ from spn.core.net.model import name_tokens
 from spn.core.note import Note
 from spn.core.result import WIDE_INTERVAL, Estimate, Result
 from spn.core.result_table import ResultTable, split_result
-from spn.experiments.histogram import PILOT_SEED, assert_sums_to_one, solve_shares
+from spn.experiments.histogram import PILOT_SEED, assert_sums_to_one, balance_shares, solve_shares
 from spn.io.loading import ModelSource, load_if_path
 from spn.lang.arithmetic import chain
 from spn.routes.open_questions import require_answers
@@ -108,6 +108,7 @@ def stationary(
     solved = _solve_chain(model, top, method, options)
     rows, result, is_complete = solved or _solve_indicators(model, top, method, precision, options)
     markings = {f"bin {k}": name_tokens(model.net, row) for k, row in enumerate(rows.tolist())}
+    result = balance_shares(result, list(markings), is_complete=is_complete)
     listed = sorted(markings, key=lambda name: -result[name])[:top]
     labels = {
         name: {"marking": marking_text(markings[name], limit=rows.shape[1])} for name in listed

@@ -56,3 +56,22 @@ def test_remainder_completes_the_distribution() -> None:
     model = spn.parse("place up = 1  timed fail : up -> ~ exp(rate = 1/s)")
     table = spn.cdf(model, "time until #up == 0", until=2)
     assert table.details["beyond"] == pytest.approx(math.exp(-2))
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(
+    "options", [{"seed": 1, "until": 40}, {"seed": 3, "until": 30, "horizon": 100}]
+)
+def test_curve_rises_although_only_some_points_are_controlled(options):
+    model = spn.parse("""units none  place q  timed a : -> q ~ exp(rate = 0.7)
+        timed s : q -> ~ lognormal(mean = 1, cv = 0.5) servers 1""")
+    curve = spn.cdf(
+        model,
+        "time from a to s",
+        method="simulate",
+        points=301,
+        precision=0.02,
+        n_jobs=1,
+        **options,
+    )["probability"]
+    assert list(curve) == sorted(curve) and curve[0] == 0 and 0.99 < curve[-1] <= 1

@@ -179,3 +179,17 @@ def test_a_distribution_with_a_hole_is_never_returned(monkeypatch) -> None:
     monkeypatch.setattr("spn.experiments.histogram._drop_rounding_errors", lambda x: x[1:])
     with pytest.raises(AssertionError, match=r"sum to 0\.96"):
         spn.histogram(spn.parse(POOL), "#up / 2")
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_shares_sum_to_one_although_only_some_are_controlled(seed):
+    """M/M/1/14 at the load 0.7. False-alarm probability below 1e-3."""
+    model = spn.parse("""units none  place q, free = 14
+        timed arrive : free -> q ~ exp(rate = 0.7) servers 1
+        timed serve : q -> free ~ exp(mean = 1) servers 1""")
+    expected = [0.3 * 0.7**k / (1 - 0.7**15) for k in range(15)]
+    options = {"method": "simulate", "seed": seed, "n_jobs": 1}
+    for table in spn.histogram(model, "#q", **options), spn.stationary(model, **options):
+        assert math.fsum(table["probability"]) == pytest.approx(1, abs=1e-9)
+        for row, share in zip(table.rows, expected, strict=True):
+            assert abs(row["probability"] - share) <= 2.5 * row.measures["probability"].error
