@@ -33,6 +33,9 @@ ROUNDING = 1e-9  # relative difference below which values count as equal
 # Exact solvers do not report an error beyond the printed digits. Two equivalent nets for local SGD
 # differ by 3e-9 of their value.
 UNREPORTED_ERROR = 1e-7
+# Among 32 replications, a smaller gain from control variates is often chance, and choosing the
+# narrower interval would then lower the coverage.
+MIN_GAIN = 2.0
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -158,7 +161,7 @@ def _use_controls(
     sample = replace(plain, controlled=replace(plain, rows=np.concatenate(adjusted)))
     size = sum(abs(weight * result[measure]) for weight, result in terms)
     narrow = sample.interval(lambda means: float(means[0]), confidence, lambda _: size)
-    return narrow if narrow.gain > 1 else None
+    return narrow if narrow.gain > MIN_GAIN else None
 
 
 def unseen_variance(observations: Floats, weights: Sequence[float]) -> float:
