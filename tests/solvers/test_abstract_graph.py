@@ -107,7 +107,7 @@ def test_the_fate_of_a_gradient_counts(fate, largest):
     timed train : busy -> first ~ exp(mean = 1)  servers inf
     immediate cut : first, flush busy -> (1 + #busy)*received  {fate} busy
     immediate update : received -> idle  priority 2
-    role read : read  role gradient : received  role update : update
+    role read : read  role start : read  role gradient : received  role update : update
     """
     if fate == "discards":  # Only one token may carry the first gradient.
         text = text.replace("(1 + #busy)*received", "received, #busy*idle")

@@ -280,7 +280,7 @@ def _describe_difference(a: str, b: str, pairs: Pairs, table: ResultTable) -> tu
     first, second = (x.result for x in last)
     if not gaps[where]:
         first, second = _simulate_paired(last, table) or (first, second)
-    gap = linear_combination([(1, second), (-1, first)], table.measure)
+    gap = linear_combination([(1, second), (-1, first)], table.measure, may_correct=True)
     if gap.error is None and not gaps[where] and math.isfinite(gap.value):
         gap = gap.scaled(0)  # Only numerical noise is left.
     text = describe_gap(table.measure, gap, b, a)
