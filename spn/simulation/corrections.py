@@ -90,6 +90,11 @@ def _may_miss_tail(model: Model, result: Result) -> bool:
     return result.seed is not None and not all(map(has_light_square, filter(_is_random, delays)))
 
 
+def _may_have_underflowed(_: Model, result: Result) -> bool:
+    # In a smaller chain, probabilities would have to change a million times from state to state.
+    return "GTH" in result.details.get("solver", "") and result.details.get("states", 0) > 100
+
+
 def _is_random(distribution: Distribution) -> bool:
     return 0 < distribution.variance() < math.inf
 
@@ -131,6 +136,11 @@ CORRECTIONS: tuple[NewMeaning | NewCheck, ...] = (
         lambda model, _: any(map(follows_gradients, model.measures)),
     ),
     NewCheck("an interval could be too narrow for a heavy tail", _may_miss_tail),
+    NewCheck("a regime beyond very unlikely states could be lost", _may_have_underflowed),
+    NewCheck(
+        "a limit on staleness could overlook the gradients that a fault passes on",
+        lambda model, _: model.properties and model.net.compact.roles.fault,
+    ),
 )
 # From this revision on, a journal tells apart models that differ only in the roles of gradients.
 ROLES_REVISION = 10

@@ -225,6 +225,15 @@ def test_a_quorum_has_a_new_meaning():
         corrections.Writer.read("0.7.0", None).check_meaning(model, "file")
 
 
+@pytest.mark.parametrize(("places", "is_doubtful"), [(20, False), (400, True)])
+def test_a_long_chain_may_have_lost_a_regime(places, is_doubtful):
+    model = spn.parse(f"""units none  place free = {places}, q
+        timed arrive : free -> q ~ exp(rate = 1) servers 1
+        timed serve : q -> free ~ exp(rate = 2) servers 1  measure x = E(#q)""")
+    doubt = corrections.Writer.read("0.7.0", None).find_doubt(model, spn.solve(model, "ctmc"))
+    assert ("regime" in doubt) == is_doubtful
+
+
 def test_the_rule_for_clocks_matters_before_0_7():
     model = spn.parse("""units none  place busy = 1, done
         timed serve : busy -> done ~ exp(rate = 1)  timed expire : busy -> done ~ det(2)
