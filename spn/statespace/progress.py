@@ -37,6 +37,7 @@ from spn.core.net.model import (
     find_arc_places,
     timed_transitions,
 )
+from spn.core.net.names import get_array
 from spn.statespace.components import closed, strong_components
 from spn.statespace.space import Graph
 
@@ -72,11 +73,16 @@ def describe_recurrence(net: Net, recurring: Iterable[Transition], noun: str) ->
     """Say what can go on without a goal. Timeouts are the likely cause."""
     timed = [t for t in recurring if isinstance(t, Timed)]
     timeouts = [t for t in timed if t.name in find_timeouts(net)]
-    names = [t.name for t in timeouts or timed][:MAX_NAMED]
+    names = list(dict.fromkeys(get_array(t.name) for t in timeouts or timed))[:MAX_NAMED]
     return (
         f"{join_names(names)} may recur without any {noun}, depending on the delays; "
         "declare failures with `role fault`, but not a deadline that is part of the design"
     )
+
+
+def name_stopped(transition: str) -> str:
+    """Return the added place that counts the workers who have stopped in a transition."""
+    return f"stopped in {transition}"
 
 
 def add_stops(net: Net, workers: int) -> Net:
@@ -91,7 +97,7 @@ def add_stops(net: Net, workers: int) -> Net:
     for i, t in enumerate(net.transitions):
         if not isinstance(t, Timed) or t.name not in net.roles.compute:
             continue
-        stopped = Place(name=f"stopped in {t.name}")
+        stopped = Place(name=name_stopped(t.name))
         is_working = clock_count_expression(t, net) > Tokens(stopped.name)
         places.append(stopped)
         transitions[i] = replace(t, guard=is_working)

@@ -129,8 +129,8 @@ def _earliest(r: Rules, path: Path) -> Growth:
 def path_to(state: int, parent: Ints) -> list[int]:
     """Return the states on the shortest path from the initial state, inclusive."""
     path = [state]
-    while parent[path[-1]] >= 0:
-        path.append(int(parent[path[-1]]))
+    while (state := parent.item(state)) >= 0:
+        path.append(state)
     return path[::-1]
 
 

@@ -33,8 +33,8 @@ def count_cells(model):
 
 
 if __name__ == "__main__":
-    print("| workers | mechanisms | decided cells | median CPU time | longest |")
-    print("| ---: | ---: | ---: | ---: | ---: |")
+    print("| workers | mechanisms | decided cells | median CPU time | longest | left open in |")
+    print("| ---: | ---: | ---: | ---: | ---: | --- |")
     for workers in (4, 8):
         rows = {}
         for name, model in list_models(workers):
@@ -44,7 +44,6 @@ if __name__ == "__main__":
         print(
             f"| {workers} | {len(rows)} | {sum(decided)} of {sum(cells)} "
             f"| {statistics.median(seconds):.1f} s | {max(seconds):.1f} s |",
-            "<!-- open:",
-            *(name for name, (n, k, _) in rows.items() if k < n),
-            "-->",
+            ", ".join(name for name, (n, k, _) in rows.items() if k < n),
+            "|",
         )

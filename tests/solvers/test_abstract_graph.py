@@ -232,6 +232,23 @@ def test_the_random_nets_reveal_a_forgotten_choice():
         check_family("pipelines", range(40))
 
 
+def test_a_worker_that_is_reset_whole_is_hastened():
+    """Emptying its places ends all its clocks, so a preemption need not name them."""
+    text = """import "library/server.spn"
+    for i in 1..workers {
+      timed optimize[i] : received[i] -> worker[i].idle ~ updating  servers 1
+      timed preempt[i] : !received[i] -> ~ exp(mean = 1 min)  resets worker[i], pull[i, *], push[i, *]
+    }"""
+
+    def count_markings(layers):
+        net = spn.parse(text, workers=3, layers=layers).net.unfold()
+        *_, abstract = Abstractions(net, Limits()).explore(Detail())
+        return (~abstract.graph.vanishing).sum()
+
+    # From 0 to 3 workers compute, and the others wait for their updates.
+    assert count_markings(2) == count_markings(1) == 4
+
+
 def test_a_stage_that_can_be_reset_is_not_hastened():
     """A stage that is cancelled by itself must keep its clock."""
     net = spn.parse("""units none

@@ -411,7 +411,9 @@ class _Row:
         # If a declared limit is proved for all sizes, the lemmas need no repair.
         is_proved = any(p.claim == claim and self._get_general(p.name) for p in self.properties)
         if claim == "max_staleness" and not (is_proved or own.text.startswith(UNBOUNDED)):
-            notes += filter(None, map(advise_on_staleness, self._general_provers))
+            # Once the compared size is decided, only a lemma that has failed needs a remark.
+            provers = (x for x in self._general_provers if x.lemmas or not own.is_decided)
+            notes += filter(None, map(advise_on_staleness, provers))
         return Finding(text, tuple(dict.fromkeys(notes)))
 
     def _add_sizes(self, finding: Finding, sizes: Sequence[int]) -> Finding:
@@ -526,20 +528,19 @@ def derive_guarantees(models: Mapping[str, Model]) -> Guarantees:
             _make_attempts(list(rows.values()))
     except KeyboardInterrupt:
         interrupted = True
-    marks: dict[str, str] = {}  # the number of each footnote, in the order of first use
+    numbers: dict[str, int] = {}  # of the footnotes, in the order of first use
 
     def format_cell(finding: Finding) -> str:
-        cell_marks = [
-            marks.setdefault(note, _format_mark(len(marks) + 1)) for note in finding.notes
-        ]
-        return typeset(finding.text, *(typeset(pair_text(" ", r"\,"), mark) for mark in cell_marks))
+        used = sorted(numbers.setdefault(note, len(numbers) + 1) for note in finding.notes)
+        marks = (typeset(pair_text(" ", r"\,"), _format_mark(n)) for n in used)
+        return typeset(finding.text, *marks)
 
     findings = {label: row.describe_cells() for label, row in rows.items()}
     cells = {
         label: {heading: format_cell(x) for heading, x in row.items()}
         for label, row in findings.items()
     }
-    footnotes = [typeset(mark, f" {note}.") for note, mark in marks.items()]
+    footnotes = [typeset(_format_mark(n), f" {note}.") for note, n in numbers.items()]
     standard = tuple((label, *(texts[x] for x in _COLUMNS)) for label, texts in cells.items())
     table = Table(tuple(map(Column, ("model", *_COLUMNS))), standard, "guarantees")
     blocks: list[ResultBlock] = [table, LEGEND, *footnotes]

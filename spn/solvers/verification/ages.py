@@ -59,7 +59,7 @@ class Ages:
                 f"for arbitrary delays, the largest staleness is between {self.low} and {self.high}"
             )
         else:
-            known = f"with some delays, the staleness reaches {self.low}" if self.low else ""
+            known = f"with some delays, the staleness is {self.low} or more" if self.low else ""
         return "; ".join(filter(None, (known, self.obstacle)))
 
 

@@ -24,6 +24,7 @@ from spn.core.net.model import (
 from spn.core.net.names import get_array
 from spn.solvers.verification.stale_run import StaleRun
 from spn.solvers.verification.staleness import EXCESS
+from spn.statespace.progress import name_stopped
 
 MAX_LINES = 12  # of each part
 MAX_NAMES = 8  # in a line
@@ -124,8 +125,8 @@ def _describe_waits(net: Net, marking: Marking, firings: Sequence[str]) -> Itera
     # A free resource, such as a server's slot, is ready for many transitions and waits for none.
     waiting = [t for t in net.transitions if any(consumers[place] == 1 for place in ready[t.name])]
     for t in waiting or [t for t in net.transitions if ready[t.name]]:
-        if t.guard is not None and not semantics.value(rules, t.guard, marking):
-            yield f"{t.name} waits until its guard holds"
+        if tokens.get(name_stopped(t.name)):
+            yield f"{t.name} has stopped"
             continue
         for a in (a for a in t.arcs if a.kind is not OUTPUT):
             needed = semantics.value(rules, a.multiplicity, marking)
@@ -136,6 +137,9 @@ def _describe_waits(net: Net, marking: Marking, firings: Sequence[str]) -> Itera
             if a.kind is ArcKind.INHIBITOR and 0 < needed <= tokens[a.place]:
                 yield f"{t.name} is blocked by {a.place}"
                 break
+        else:
+            if t.guard is not None and not semantics.value(rules, t.guard, marking):
+                yield f"{t.name} waits until its guard holds"
 
 
 def _describe_origins(net: Net, firings: Sequence[str]) -> dict[str, str]:

@@ -244,6 +244,6 @@ class Abstractions:
             raise UnsupportedError(
                 f"{get_array(t)} depends on the exact number of tokens in {name_arrays(places)}, "
                 "for which no limit was found",
-                "let that count stop at the largest value that matters",
+                "let that count stop, or return to 0, at the largest value that matters",
             )
         return detail.raise_caps({p: abstract.full[p] for p in places})

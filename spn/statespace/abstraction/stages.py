@@ -191,10 +191,9 @@ class _StretchFinder:
         return members
 
     def _is_cancelled_whole(self, places: frozenset[str], timed: frozenset[str]) -> bool:
-        """Return whether each transition that disturbs a stretch empties it and resets its clocks."""
+        """Return whether each transition that disturbs a stretch empties it."""
         for t in self.net.transitions:
             flushed = places.intersection(self.arcs[t.name].flushed)
-            reset = timed.intersection(t.resets)
-            if (flushed or reset) and (flushed, reset) != (places, timed):
+            if (flushed or timed.intersection(t.resets)) and flushed != places:
                 return False
         return True
