@@ -22,7 +22,7 @@ def list_models(workers):
             names = {p.name for p in model.parameters} & {model.size_parameter, "workers"}
             model = model.with_params(**dict.fromkeys(names, workers))
             if not find_question(model.net.compact):
-                yield f"{folder}/{path.stem}", model
+                yield path, model
 
 
 def count_cells(model):
@@ -37,13 +37,13 @@ if __name__ == "__main__":
     print("| ---: | ---: | ---: | ---: | ---: | --- |")
     for workers in (4, 8):
         rows = {}
-        for name, model in list_models(workers):
+        for path, model in list_models(workers):
             start = time.process_time()
-            rows[name] = *count_cells(model), time.process_time() - start
+            rows[path] = *count_cells(model), time.process_time() - start
         cells, decided, seconds = zip(*rows.values(), strict=True)
         print(
             f"| {workers} | {len(rows)} | {sum(decided)} of {sum(cells)} "
             f"| {statistics.median(seconds):.1f} s | {max(seconds):.1f} s |",
-            ", ".join(name for name, (n, k, _) in rows.items() if k < n),
+            ", ".join(f"`{path.stem}`" for path, (n, k, _) in rows.items() if k < n),
             "|",
         )

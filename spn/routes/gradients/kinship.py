@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from fractions import Fraction
 from functools import cached_property
-from itertools import filterfalse
 
 from spn.core import budget
 from spn.core.expr.linear import linear_form
@@ -80,7 +79,7 @@ class Kinship:
             takers = [t for t in find_consumers(net)[p] if p in self.graph.arcs[t].inputs]
             if len(takers) > 1 or per_token[0].resets:
                 listed.add(p)
-        return self.graph.carriers & (waiting | set(filterfalse(self._keeps_order, listed)))
+        return self.graph.carriers & (waiting | {p for p in listed if not self._keeps_order(p)})
 
     def _keeps_order(self, p: str) -> bool:
         """Return whether each firing takes the oldest token of a place, or that of its own clock."""

@@ -120,7 +120,7 @@ def _list_thresholds(expression: Node) -> Iterator[tuple[Collection[str], float]
             yield from (([p], float(abs(offset / w))) for p, w in weights.items() if w)
         else:
             numbers = [
-                float(abs(x.value)) for x in (test.left, test.right) if isinstance(x, Number)
+                abs(float(x.value)) for x in (test.left, test.right) if isinstance(x, Number)
             ]
             yield places_of(test), max((x for x in numbers if x < math.inf), default=0)
 
