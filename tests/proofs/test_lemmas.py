@@ -128,7 +128,7 @@ def test_the_advice_changes_once_a_lemma_is_stated():
 def test_an_undecided_limit_does_not_read_like_a_counterexample():
     model = spn.parse(remove_properties(TEXTS["seafl"], "young", "younger"))
     text = str(spn.prove(replace(model, properties=model.properties[-1:]), "workers"))
-    assert "gave no verdict" in text and "lemma" in text and "fail" not in text
+    assert "holds for workers = 1, 2, 3" in text and "lemma" in text and "fail" not in text
 
 
 # In each of these variants the limit is false for some size, although the lemmas may still hold.

@@ -40,7 +40,7 @@ from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.core.latex import pair_text
 from spn.core.model import Model
-from spn.core.net.model import count_nodes
+from spn.core.net.model import FLUSH, count_nodes, find_arc_places
 from spn.core.table import Column, Table
 from spn.proofs import Z3_LOCK
 from spn.proofs.prover import LEMMA_CLAIMS, Prover, create_provers
@@ -253,6 +253,15 @@ class _Row:
             return self.list_widest_attempts()
         return []
 
+    def list_promising_attempts(self) -> Attempts:
+        """List the widest attempts of the columns for which a declared limit holds for all sizes."""
+        attempts = self.list_widest_attempts()
+        return [x for x in attempts if x[0] in _COLUMNS and self._has_general_limit(x[0])]
+
+    def _has_general_limit(self, heading: str) -> bool:
+        claim, _ = self._questions[heading]
+        return any(p.claim == claim and self._get_general(p.name) for p in self.properties)
+
     def list_small_attempts(self) -> Attempts:
         """List the cells that may hold for other sizes and can be explored, at each small size."""
         return [x for x in self.list_unsettled_small_attempts() if self._is_explorable(x[0])]
@@ -409,10 +418,9 @@ class _Row:
             notes.append(f"Other sizes are undecided: {_describe_limit(limit)}")
         claim, _ = self._questions[heading]
         # If a declared limit is proved for all sizes, the lemmas need no repair.
-        is_proved = any(p.claim == claim and self._get_general(p.name) for p in self.properties)
+        is_proved = self._has_general_limit(heading)
         if claim == "max_staleness" and not (is_proved or own.text.startswith(UNBOUNDED)):
-            # Once the compared size is decided, only a lemma that has failed needs a remark.
-            provers = (x for x in self._general_provers if x.lemmas or not own.is_decided)
+            provers = (x for x in self._general_provers if _may_use_lemma(x) or not own.is_decided)
             notes += filter(None, map(advise_on_staleness, provers))
         return Finding(text, tuple(dict.fromkeys(notes)))
 
@@ -448,6 +456,12 @@ def _explain_undecided(obstacle: str, limit: str | None) -> Finding:
     return Finding(UNDECIDED, (f"Undecided: {reason}",))
 
 
+def _may_use_lemma(prover: Prover) -> bool:
+    """Return whether a net has lemmas, or a place that may count the updates since a read."""
+    reads = (t for t in prover.net.transitions if t.name in prover.net.roles.read)
+    return bool(prover.lemmas) or any(find_arc_places(t, FLUSH) for t in reads)
+
+
 def _add_scope(finding: Finding, *scope: str | Node) -> Finding:
     return replace(finding, text=typeset(finding.text, " (", *scope, ")"))
 
@@ -475,6 +489,7 @@ def _counts_tokens(model: Model, name: str) -> bool:
 _ROUNDS = (
     (_Row.list_widest_attempts, _Effort.QUICK, FIRST_PROOFS_SHARE),
     (_Row.list_resumed_attempts, _Effort.QUICK, FIRST_PROOFS_SHARE),
+    (_Row.list_promising_attempts, _Effort.FULL, FIRST_GRAPH_SHARE),
     (_Row.list_explorable_attempts, _Effort.GLANCING, 1),
     (_Row.list_small_attempts, _Effort.GLANCING, 1),
     (_Row.list_declared_attempts, _Effort.QUICK, FIRST_PROOFS_SHARE),
