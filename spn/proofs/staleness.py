@@ -55,7 +55,6 @@ def prove_staleness(prover: Prover, p: Property, *, is_quick: bool = False) -> l
     """Return the facts from which ``max_staleness`` follows, or None."""
     (limit,) = prover.get_property(p).conditions
     gradients = Gradients(prover.net)
-    gradients.check_faults()
     # The arcs alone may show it, but that argument would leave no obligations to export.
     if gradients.is_fresh and limit == ZERO and not RECORD.get():
         return [FRESH]

@@ -76,7 +76,8 @@ SURVIVED = "stopped workers survived"
 # The limits are judgements of how long a user will wait; a million units take about a second. Lower
 # values leave more cells undecided.
 WORK = 10_000_000  # for all cells of one model
-FIRST_PROOFS_SHARE = 0.5  # of that, after which a large graph is explored
+FIRST_PROOFS_SHARE = 0.5  # of that, for the first proofs for all sizes
+OWN_PROOFS_SHARE = 0.6  # after which a large graph is explored
 FIRST_GRAPH_SHARE = 0.8  # which leaves some to find a deadlock by simulation
 MAX_QUICK_WORK = 2_500_000  # about twice what the longest proof in the library takes
 MAX_SMALL_WORK = 700_000  # for a small size, or a graph that is quicker than a proof
@@ -493,7 +494,7 @@ _ROUNDS = (
     (_Row.list_explorable_attempts, _Effort.GLANCING, 1),
     (_Row.list_small_attempts, _Effort.GLANCING, 1),
     (_Row.list_declared_attempts, _Effort.QUICK, FIRST_PROOFS_SHARE),
-    (_Row.list_column_attempts, _Effort.QUICK, FIRST_PROOFS_SHARE),
+    (_Row.list_column_attempts, _Effort.QUICK, OWN_PROOFS_SHARE),
     (_Row.list_basic_attempts, _Effort.EXPLORING, FIRST_GRAPH_SHARE),
     (_Row.list_basic_attempts, _Effort.FULL, 1),
     (_Row.list_explorable_attempts, _Effort.EXPLORING, 1),

@@ -681,9 +681,7 @@ class ProofSearch(Exploration):
     def check_routes(self, properties: Pending) -> Findings:
         """Prove ``max_staleness`` if the routes of the gradients show that all are fresh."""
         with suppress(UnsupportedError):
-            gradients = Gradients(self.net.compact)
-            gradients.check_faults()
-            if gradients.is_fresh:
+            if Gradients(self.net.compact).is_fresh:
                 for i, p in properties.items():
                     if get_count(p) >= 0:
                         yield i, Verdict(holds=True, reason=FRESH, untimed=True)

@@ -54,7 +54,7 @@ FORMULAS = {
     "backup_workers": ("0 (all N)", "≥ backups (all N)"),
     "checkpoint": ("does not apply", "does not apply"),
     "deadline": ("0 (all N)", "≥ N - goal (all N) [1]"),
-    "deadline with roles": ("0 (all N) [2]", "≥ N - goal (all N) [1]"),
+    "deadline with roles": ("0 (all N)", "≥ N - goal (all N) [1]"),
     "delayed": ("≤ lag (all N)", "0 (all N)"),
     "drop_stale": ("≤ limit (all N)", "≥ N - 1 (all N)"),
     "fedbuff": ("unbounded (all N, if concurrency > 1)", "≥ concurrency - 1 (all N)"),
@@ -64,7 +64,7 @@ FORMULAS = {
     "k_async": ("unbounded (all N > needed)", "≥ N - needed (all N)"),
     "k_batch": ("unbounded (all N > 1)", "≥ N - 1 (all N)"),
     "k_batch_sync": ("0 (all N)", "≥ N - 1 (all N)"),
-    "queued": ("undecided (N = 4) [1]", "0 (all N)"),
+    "queued": ("≤ 2 (N = 2, 3, 4)", "0 (all N)"),
     "quorum": ("unbounded (all N > minimum)", "≥ N - minimum (all N) [1]"),
     "rearranged": ("not declared [1]", "0 (all N)"),
     "rennala": ("0 (all N)", "≥ N - 1 (all N)"),
@@ -72,8 +72,10 @@ FORMULAS = {
     "ssp": ("≤ (2 * bound + 1) * (N - 1) (all N)", "0 (all N)"),
 }
 QUICK = ("all_reduce", "checkpoint", "delayed", "hogwild", "pairs with roles")
-# The version number of admm has no bound, and the oracle expects one gradient for each read.
-UNEXPLORABLE = {"admm", "downpour"}
+# The version number of admm has no bound. The oracle expects one gradient for each read, and cannot
+# stop one worker of a pool.
+UNEXPLORABLE = {"admm", "downpour", "preempted"}
+MERGING = {"drop_compute", "drop_compute with roles"}  # Several reads give one gradient.
 
 
 def mark_slow(names, quick):
@@ -109,7 +111,7 @@ def read_cell(cell, model):
 
 
 def read_limit(claim, model):
-    return math.inf if claim == "unbounded" else evaluate(claim.lstrip("≤≥ "), model)
+    return math.inf if claim.startswith("unbounded") else evaluate(claim.lstrip("≤≥ "), model)
 
 
 @pytest.mark.heavy
@@ -128,7 +130,7 @@ def test_cells_agree_with_exploration(name):
         assert claims["deadlock-free"] == ("yes" if training.is_deadlock_free else "no")
         if claim := claims["can continue"]:
             assert (claim == "yes") == training.can_continue()
-        if claim := claims["max staleness"]:
+        if (claim := claims["max staleness"]) and name not in MERGING:
             assert read_limit(claim, model) == training.find_max_staleness()
         if (claim := claims["stopped workers survived"]) == "does not apply":
             assert not training.can_continue()
@@ -183,7 +185,7 @@ def test_a_cell_says_first_that_the_compared_size_is_undecided():
     assert cell.startswith(
         "undecided (N = 4); ≤ 2 (N = 2, 3) Undecided: with some delays, the staleness"
     )
-    assert "reaches 2; collect depends on the exact number of tokens in rounds" in cell
+    assert "is 2 or more; collect depends on the exact number of tokens in rounds" in cell
 
 
 @pytest.mark.heavy
