@@ -80,6 +80,7 @@ lazy from spn.structural.proof import is_conserved, prove
 
 SAFETY = ("always", "invariant", "bounded", "deadlock_free")
 IN_TIMED_RUN = " (in a timed run)"  # ends the reason for a refutation that the delays allow
+CANNOT_CONTINUE = "training cannot continue"
 UNBOUNDED = ("E0600", "E0601")
 # Largest states * transitions for which a shortest liveness counterexample is computed.
 MARKS = 200_000_000
@@ -430,7 +431,7 @@ class Monitor:
         match p.claim:
             case "progress":
                 noun = find_lost_goal(self.rules, m)
-                return describe_stall(noun) if noun else "training cannot continue"
+                return describe_stall(noun) if noun else CANNOT_CONTINUE
             case "deadlock_free" if semantics.is_dead(self.rules, m):
                 return "no transition is enabled"
             case "live" if self.rules.transitions:

@@ -30,7 +30,13 @@ from spn.statespace.abstraction.search import Abstractions
 from spn.statespace.abstraction.walks import Walk, find_walk
 from spn.statespace.fair_cycles import FairCycles
 from spn.statespace.progress import describe_recurrence, describe_stall, find_stalls, list_goals
-from spn.statespace.properties import IN_TIMED_RUN, Exploration, is_bounded, untimed_net
+from spn.statespace.properties import (
+    CANNOT_CONTINUE,
+    IN_TIMED_RUN,
+    Exploration,
+    is_bounded,
+    untimed_net,
+)
 from spn.statespace.space import Limits
 from spn.statespace.witness import is_schedulable
 from spn.structural.token_identity import find_distinct_tokens
@@ -179,8 +185,7 @@ def _refute_by_runs(net: Net) -> Verdict | None:
         budget.allow(RUNS_WORK + RUN_COMPILING_WORK * len(net.transitions)),
     ):
         for _, found in check_runs(Exploration(untimed_net(net), Limits()), {0: _PROGRESS}):
-            reason = found.reason.removesuffix(IN_TIMED_RUN)
-            verdict = _add_story(net, _PROGRESS, replace(found, holds=None, reason=reason))
+            verdict = _add_story(net, _PROGRESS, replace(found, holds=None, reason=CANNOT_CONTINUE))
             return _apply_delays(net, verdict, may_schedule=False)
     return None
 
