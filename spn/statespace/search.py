@@ -85,8 +85,7 @@ class Search:
         """Before a search for the full graph, cap some places and sort the blocks of each class.
 
         A class holds the places of each block, with shape (blocks, places). A ring is only rotated.
-        ``arrays["orders"]``
-        then has for each arc the earlier position of each block; see :mod:`.abstraction`.
+        ``arrays["orders"]`` then has, for each arc, the earlier position of each block.
         """
         self.kernel.merge_markings(caps, [blocks.tolist() for blocks in classes], are_rings)
         n_blocks = sum(map(len, classes))

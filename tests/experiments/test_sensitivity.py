@@ -94,7 +94,6 @@ def test_simulated_elasticities_near_a_change_of_bottleneck(net, expected):
         assert elasticity == pytest.approx(expected.get(name, math.nan), abs=0.05, nan_ok=True)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("load", [0.8, pytest.param(0.88, marks=pytest.mark.heavy)])
 def test_simulated_elasticity_of_a_busy_queue(load):
     """A plain difference over ±5 % is 4 and 15 % too high. False alarms: below 1 in 1,000."""
@@ -110,6 +109,7 @@ def test_simulated_elasticity_of_a_busy_queue(load):
         assert abs(abs(elasticity.value) - expected) < 1.5 * elasticity.error < 0.06 * expected
 
 
+@pytest.mark.slow
 def test_simulated_derivative_near_the_end_of_a_range():
     """A cycle takes 1 + 20 (1 - hit) ms, so the elasticity of its rate is 20 hit / 1.4."""
     model = spn.parse("""param hit : probability = 0.98  place a = 1, b, c

@@ -329,9 +329,8 @@ class StampMoves:
 
     def _guess_departure(self, n_tokens: int) -> int:
         positions = self._list_positions(n_tokens)
-        if n_tokens - 1 in (
-            self._marked or ()
-        ):  # The last token takes the place of the one that leaves.
+        # The last token takes the place of the one that leaves.
+        if n_tokens - 1 in (self._marked or ()):
             positions = range(n_tokens)
         return positions[self._choices.guess(len(positions))]
 

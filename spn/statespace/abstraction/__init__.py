@@ -10,7 +10,7 @@ Four steps reduce it, and keep what is needed for deadlock, progress, survival a
    them in each marking, and ``renaming`` says who has become who.
 
 ``search`` applies these steps, and is the entry point. Its result is in ``graph``, and ``walks`` turns
-paths into runs. If a question stays open, it raises the caps,
-and lets ``queue_order`` add the order of arrival in a shared queue, which markings otherwise ignore.
+paths into runs. If a question stays open, ``search`` raises the caps, and lets ``queue_order`` add the
+order of arrival in a shared queue, which markings otherwise ignore.
 docs/theory/one-size.md gives the arguments.
 """

@@ -65,9 +65,6 @@ class Renamings:
         self.map_places = cache(self._map_places)
         self.map_transitions = cache(self._map_transitions)
 
-    def __len__(self) -> int:
-        return len(self._orders)
-
     def _map_places(self, number: int) -> Ints:
         """Return the new index of each place."""
         return self._compose(number, self.symmetry.n_places, self.symmetry.places)

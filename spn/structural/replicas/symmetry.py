@@ -172,9 +172,8 @@ class _ClassFinder:
         )
         common = (
             frozenset(arcs.items()),
-            tuple(
-                dict.fromkeys(get_array(a.place) for a in t.arcs)
-            ),  # Stamps depend on this order.
+            # Stamps depend on the order of the arcs.
+            tuple(dict.fromkeys(get_array(a.place) for a in t.arcs)),
             describe(t.guard),
             frozenset(rename("transition", x) for x in t.resets),
             frozenset(rename("place", p) for p in self.ties.get(name, ())),
