@@ -20,11 +20,15 @@ import numpy as np
 
 from spn.core.arrays import Floats
 from spn.core.compiled import CompiledNet
+from spn.core.distributions.arithmetic import SAMPLING_TOLERANCE, Combination
+from spn.core.distributions.base import Distribution
+from spn.core.distributions.capped import Truncated
+from spn.core.distributions.histogram import decompose
 from spn.core.distributions.random import Words
 from spn.core.errors import AnalysisError, make_error
 from spn.core.measure import atoms, follows_gradients
 from spn.core.model import Model
-from spn.core.net.model import timed_transitions
+from spn.core.net.model import Net, cached_by_net, timed_transitions
 from spn.routes.jobs.delays import bound_delays
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Engine
@@ -44,6 +48,8 @@ LARGEST_BLOCK = 4096
 # the quantiles at 0 and 1 may be infinite
 MIN_UNIFORM = 2.0**-54
 MAX_UNIFORM = 1 - 2.0**-53
+# A quantile of these families takes up to a thousand times as long as a firing.
+SEARCHED = frozenset({"beta", "coxian", "erlang", "gamma", "hyperexp", "hypoexp", "ph"})
 MIN_CONTROLLED = 32  # replications from which differences use control variates
 MAX_ROWS = 128  # into which they are summed for that; a result stores the controls of each row
 Key = tuple[int, int]  # seed, replication
@@ -70,6 +76,21 @@ def choice_words(key: Key, name: str) -> Words:
     return a, b, c, d | 1
 
 
+def tabulate_quantiles(distribution: Distribution) -> Distribution:
+    """Return the distribution itself, or a table of it if its quantiles may need a search."""
+    if isinstance(distribution, Combination | Truncated):
+        return distribution.sampled
+    if distribution.family in SEARCHED:
+        return decompose(distribution, distribution, SAMPLING_TOLERANCE).distribution()
+    return distribution
+
+
+@cached_by_net
+def _get_tables(net: Net) -> dict[Distribution, Distribution]:
+    """Return the tables that the replications of a net share."""
+    return {}
+
+
 def synchronised_trajectory(
     compiled: CompiledNet, key: Key, aliases: Mapping[str, str] | None = None
 ) -> CompiledTrajectory:
@@ -80,13 +101,16 @@ def synchronised_trajectory(
     aliases = aliases or {}
     names = [t.name for t in compiled.net.transitions]
     sources: dict[str, tuple[Callable[[int], Floats], int]] = {}
+    tables = _get_tables(compiled.net)
 
     def draw_block(t: int, component: int) -> Floats:
         name = f"work {names[t]} {component}" if component else f"work {names[t]}"
         source, size = sources.get(name) or (uniform_source(key, name), FIRST_BLOCK)
         sources[name] = source, min(4 * size, LARGEST_BLOCK)
         distribution = compiled.clockwork.rows[t][component].leaf.distribution
-        return np.array(distribution.quantile(source(size)), dtype=np.float64)
+        if distribution not in tables:
+            tables[distribution] = tabulate_quantiles(distribution)
+        return np.array(tables[distribution].quantile(source(size)), dtype=np.float64)
 
     streams = ["", *(f"{use} {name}" for use in ("part", "choice") for name in names)]
     streams += [f"row {aliases.get(name, name)}" for name in compiled.clockwork.joint]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import math
 
 import numpy as np
@@ -9,6 +10,7 @@ import pytest
 
 import spn
 from spn.core.compiled import compile_net
+from spn.core.distributions.inversion import invert_unbounded
 from spn.core.distributions.random import Random
 from spn.core.model import Model
 from spn.experiments.paired import PairedSimulation
@@ -16,6 +18,7 @@ from spn.simulation.common_random_numbers import (
     SynchronisedSimulator,
     choice_words,
     synchronised_trajectory,
+    tabulate_quantiles,
     uniform_source,
 )
 from spn.simulation.engines.reference import Trajectory
@@ -57,14 +60,54 @@ def test_kernel_matches_inversion_in_the_reference_engine(monkeypatch: pytest.Mo
         slow.choice_streams[t] = Random(choice_words(key, f"choice {name}"))
         for k, row in enumerate(compiled.clockwork.rows.get(t, ())):
             sources[id(row.leaf)] = uniform_source(key, f"work {name} {k}" if k else f"work {name}")
+    tabulate = functools.cache(tabulate_quantiles)
     monkeypatch.setattr(
         "spn.simulation.engines.reference.draw_leaf",
-        lambda leaf, _: float(leaf.distribution.quantile(sources[id(leaf)](1))[0]),
+        lambda leaf, _: float(tabulate(leaf.distribution).quantile(sources[id(leaf)](1))[0]),
     )
     fast = synchronised_trajectory(compiled, key)
     for engine in (slow, fast):
         engine.run(2000, math.inf)
     assert fast.totals() == pytest.approx(slow.totals(), rel=1e-12)
+
+
+def parse_loop(delay: str) -> Model:
+    return spn.parse(f"place p = 1  timed t : p -> p ~ {delay}  measure r = throughput(t)")
+
+
+@pytest.mark.parametrize(
+    "delay",
+    [
+        "gamma(mean = 1 s, cv = 10)",
+        "erlang(k = 300, mean = 1 s)",
+        "hyperexp(probs = [0.5, 0.5], rates = [0.001/s, 10000/s])",
+        "hypoexp(rates = [1.5/s, 3/s])",
+        "beta(alpha = 0.5, beta = 2, low = 1 s, high = 2 s)",
+        "maximum(hypoexp(rates = [3/s, 6/s]), 3)",
+    ],
+)
+def test_tables_keep_the_probabilities_and_the_mean(delay: str) -> None:
+    exact = parse_loop(delay).net.transitions[0].distribution
+    table = tabulate_quantiles(exact)
+    levels = np.array([0.01, 0.3, 0.5, 0.9, 0.999, 1 - 1e-7])
+    assert table.family == "histogram"
+    assert exact.survival(table.quantile(levels)) == pytest.approx(1 - levels, rel=3e-5)
+    assert table.mean() == pytest.approx(exact.mean(), rel=1e-5)
+
+
+@pytest.mark.parametrize("delay", ["{}", "min({}, 2 s)", "maximum({}, 3)"])
+def test_draws_do_not_search_for_their_quantiles(delay: str, monkeypatch) -> None:
+    model = parse_loop(delay.format("hypoexp(rates = [1.5/s, 3/s])"))
+    searches = []
+
+    def search(cdf, levels):
+        searches.append(np.size(levels))
+        return invert_unbounded(cdf, levels)
+
+    monkeypatch.setattr("spn.core.distributions.hypoexponential.invert_unbounded", search)
+    rate = np.mean(observe(model, 1, 20_000.0)["r"])
+    assert rate == pytest.approx(1 / model.net.transitions[0].distribution.mean(), rel=0.003)
+    assert sum(searches) < 1000  # of more than 300,000 draws
 
 
 def test_interruption_while_drawing_reaches_the_caller() -> None:

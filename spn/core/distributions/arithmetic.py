@@ -48,7 +48,8 @@ class Combination(Distribution):
         """Return a distribution with the same atoms and range."""
 
     @cached_property
-    def _sampled(self) -> Distribution:
+    def sampled(self) -> Distribution:
+        """The table from which simulations draw."""
         return decompose(self, self._support(), SAMPLING_TOLERANCE).distribution()
 
     @cached_property
@@ -59,13 +60,13 @@ class Combination(Distribution):
         """Separate the atoms, if any, because they can tie with other delays."""
         if not self._has_atoms:
             return None
-        return self._sampled.components() or ((1.0, Fraction(1), Fraction(0), self._sampled),)
+        return self.sampled.components() or ((1.0, Fraction(1), Fraction(0), self.sampled),)
 
     def draw(self, rng: Source) -> float:
-        return self._sampled.draw(rng)
+        return self.sampled.draw(rng)
 
     def encoded(self) -> Encoding:
-        return self._sampled.encoded()
+        return self.sampled.encoded()
 
     def _log_cdf_of_maximum(self, x: Floats | float) -> Floats:
         with np.errstate(divide="ignore"):
@@ -174,7 +175,7 @@ def maximum(distribution: Distribution, n: int) -> Distribution:
     if n == 1 or constant_value(distribution) is not None:
         return distribution
     result = Maximum(terms=((n, distribution),))
-    return result if distribution.atoms() is None else _mark_truncation(result._sampled, result)
+    return result if distribution.atoms() is None else _mark_truncation(result.sampled, result)
 
 
 @lru_cache(maxsize=64)

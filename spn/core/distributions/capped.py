@@ -65,7 +65,8 @@ class Truncated(Distribution):
         return mean, float(integrate(spread, np.union1d(self._points, [mean]))[0][0])
 
     @cached_property
-    def _sampled(self) -> Distribution:
+    def sampled(self) -> Distribution:
+        """The table from which simulations draw."""
         return decompose(self, self, SAMPLING_TOLERANCE).distribution()
 
     def mean(self) -> float:
@@ -89,10 +90,10 @@ class Truncated(Distribution):
         return np.select([levels <= 0, levels >= 1], [self.low, self.high], inner)
 
     def draw(self, rng: Source) -> float:
-        return self._sampled.draw(rng)
+        return self.sampled.draw(rng)
 
     def encoded(self) -> Encoding:
-        return self._sampled.encoded()
+        return self.sampled.encoded()
 
     def spelling(self, style: Style) -> str:
         return f"{self.whole.spelling(style)} below {format_argument(self.high, Role.WORK, style)}"
