@@ -18,7 +18,8 @@ from spn.experiments.paired import linear_combination
 
 PLATEAU = 0.05  # a curve has saturated once it stays within this fraction of its maximum
 CORRECTED = Note(
-    "the differences and ratios use control variates, so they are more precise than those of the values"
+    "control variates have removed noise from the differences and ratios; if you compute them from "
+    "the table, you get less precise numbers"
 )
 
 

@@ -22,7 +22,7 @@ from spn.simulation.estimators.batch_means import fold_replications
 from spn.simulation.estimators.controls.regression import subtract_noise
 from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, RULE_OF_THREE
 from spn.simulation.estimators.estimands import PRECISION
-from spn.simulation.estimators.intervals import Interval, interval
+from spn.simulation.estimators.intervals import Interval, interval, longer_side
 from spn.simulation.estimators.samples import Sample
 from spn.simulation.options import SimulationOptions, check_options, check_types
 from spn.solvers import Simulation, Solver
@@ -36,6 +36,10 @@ UNREPORTED_ERROR = 1e-7
 # Among 32 replications, a smaller gain from control variates is often chance, and choosing the
 # narrower interval would then lower the coverage.
 MIN_GAIN = 2.0
+# A small sample that misses the tail has too low a mean, variance and skewness at once. With the
+# skewness as measured, intervals from 32 values of a queue's length, a lognormal or a gamma
+# distribution cover 92 %. With three times as much they cover 95 %, and are 2 % wider for normal data.
+SKEWNESS_FACTOR = 3.0
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -161,7 +165,7 @@ def _use_controls(
     sample = replace(plain, controlled=replace(plain, rows=np.concatenate(adjusted)))
     size = sum(abs(weight * result[measure]) for weight, result in terms)
     narrow = sample.interval(lambda means: float(means[0]), confidence, lambda _: size)
-    return narrow if narrow.gain > MIN_GAIN else None
+    return narrow.with_width(_allow_for_tail(narrow)) if narrow.gain > MIN_GAIN else None
 
 
 def unseen_variance(observations: Floats, weights: Sequence[float]) -> float:
@@ -210,4 +214,11 @@ def _half_width(sample: Sequence[float], confidence: float) -> float:
     if not np.isfinite(sample).all():
         return math.inf
     rows = np.column_stack([np.ones(len(sample)), sample])
-    return interval(rows, lambda means: float(means[0]), confidence).half_width
+    return _allow_for_tail(interval(rows, lambda means: float(means[0]), confidence))
+
+
+def _allow_for_tail(mean: Interval) -> float:
+    """Return the half-width for a skewness that is ``SKEWNESS_FACTOR`` times that of the sample."""
+    quantile = student(mean.confidence, max(1, mean.samples - 1))
+    seen, assumed = (longer_side(quantile, k * mean.skewness) for k in (1, SKEWNESS_FACTOR))
+    return mean.half_width * assumed / seen

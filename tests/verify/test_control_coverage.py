@@ -225,17 +225,15 @@ def test_coverage_with_heavy_tails(name):
     assert len(converged) >= 0.75 * SEEDS  # Giving up would be an easy way to cover.
 
 
-SKEWED = "the ratio covers in 179 of 200; without controls, the difference does in only 176"
-
-
 @pytest.mark.parametrize(
     ("first", "second", "horizon"),
     [
         ((2.55, 3), (2.55, 4), 1000),
         ((0.8, 1), (0.84, 1), 1000),
-        pytest.param((0.8, 1), (0.802, 1), 300, marks=pytest.mark.xfail(reason=SKEWED)),
+        ((0.8, 1), (0.802, 1), 300),
+        ((0.9, 1), (0.92, 1), 500),
     ],
-    ids=["another server", "5 % more load", "nearly equal"],
+    ids=["another server", "5 % more load", "nearly equal", "busy"],
 )
 def test_coverage_of_paired_differences(first, second, horizon):
     text = """units none  place q, free = 150  timed arrive : free -> q ~ exp(rate = {}) servers 1
