@@ -37,7 +37,7 @@ from spn.simulation.estimators.barriers import count_inputs
 from spn.simulation.estimators.base import Estimation, StoppingRule, no_estimate_error
 from spn.simulation.estimators.estimands import PRECISION
 from spn.simulation.estimators.intervals import measure_function
-from spn.simulation.estimators.notes import drop_repetitions
+from spn.simulation.estimators.notes import drop_repetitions, suggest_splitting
 from spn.simulation.estimators.report import GAINS
 from spn.simulation.estimators.short_runs import ShortRunEstimation, ShortRuns
 from spn.simulation.estimators.staleness import StalenessEstimation, find_quantile_levels
@@ -392,6 +392,8 @@ def _estimate(
         return _estimate_deadlines_apart(kind, model, groups, control, options, engine)
     estimation = _estimation_class(kind, model, until)(model, options, control, until, engine)
     result = estimation.result()
+    if until is None and options.horizon is None:
+        result = result.with_notes(*suggest_splitting(result, model.measures))
     if not (estimation.terminating and result.converged):
         return result
 

@@ -5,21 +5,23 @@ They are written after the run, and affect neither its length nor its estimates.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 import numpy as np
 
 from spn.core.compiled import CompiledNet
 from spn.core.compiled.clocks import find_rounded_races
+from spn.core.expr.deficit import deficit
+from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.nodes import places_of
 from spn.core.formatting import join_names
 from spn.core.grouping import group_pairs
-from spn.core.measure import FiringRate, Reward
+from spn.core.measure import Average, FiringRate, Measure, Reward, Throughput, atoms
 from spn.core.net.model import Net
 from spn.core.net.names import get_array, list_statements
 from spn.core.note import GROWTH_KINDS, Note, NoteKind, merge_notes
-from spn.core.result import Result
+from spn.core.result import NEAR_ZERO, Result
 from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.assessment import Assessment
 from spn.simulation.estimators.batch_means import REPLICATIONS
@@ -66,6 +68,27 @@ def explain_missed_target(assessment: Assessment, sample: Outcome) -> Note:
     widest = max(wide, key=lambda name: (name not in assessment.unseen, assessment.excess(name)))
     message = f"the interval of {widest} is still too wide; {advice}"
     return Note(message, NoteKind.ROUGH_INTERVAL, (widest,))
+
+
+def suggest_splitting(result: Result, measures: Iterable[Measure]) -> Iterator[Note]:
+    """Point to splitting if a small long-run probability or share of firings is still imprecise."""
+    wide = {name for n in result.notes if n.kind is NoteKind.ROUGH_INTERVAL for name in n.measures}
+    for m in () if result.converged else measures:
+        is_event = all(
+            isinstance(x, Throughput) or (isinstance(x, Average) and deficit(x.value) is not None)
+            for x in atoms(m.body)
+        )
+        if (
+            m.name in wide
+            and is_event
+            and m.dimension == NUMBER
+            and 0 <= result[m.name] < NEAR_ZERO
+        ):
+            advice = (
+                "if a long queue causes it, `spn simulate -O splitting=auto` may be much faster"
+            )
+            yield Note(f"{m.name} is a rare event; {advice}", measures=(m.name,))
+            return
 
 
 def describe_certain_deadlock(graph: MarkingGraph | None) -> str:

@@ -1,7 +1,8 @@
 """Importance functions, which measure how close a marking is to a rare event.
 
 The default is minus the token deficit of the event's condition, which is 0 exactly where it holds.
-For a firing, the condition is that the transition is enabled.
+For a firing, the condition is that the transition is enabled or, if it is immediate, that the next
+timed firing can cause it.
 """
 
 from __future__ import annotations
@@ -11,7 +12,17 @@ from collections.abc import Iterator
 from spn.core.errors import AnalysisError, SpnError, make_error
 from spn.core.expr.deficit import deficit
 from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import Call, Function, Node, Operators, Unary, UnaryOp, walk
+from spn.core.expr.nodes import (
+    BinaryOp,
+    Call,
+    Function,
+    Node,
+    Operators,
+    Unary,
+    UnaryOp,
+    balanced_tree,
+    walk,
+)
 from spn.core.expr.text import to_text
 from spn.core.immutable import immutable
 from spn.core.measure import (
@@ -27,7 +38,8 @@ from spn.core.measure import (
 from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.enabling import enabling_condition
-from spn.core.net.model import Net, initial_marking
+from spn.core.net.model import Immediate, Net, Transition, initial_marking, transition_index
+from spn.simulation.estimators.controls.triggers import find_triggers
 from spn.simulation.estimators.transient import mean_of
 
 
@@ -105,8 +117,14 @@ def _conditions(measure: Measure, net: Net) -> Iterator[Node]:
                 case TimeAverage(value=v):
                     yield v
                 case FiringRate(transition=t):
-                    yield fold(
-                        enabling_condition(next(u for u in net.transitions if u.name == t), net)
-                    )
+                    yield from _list_preconditions(net.transitions[transition_index(net)[t]], net)
                 case Passage(condition=c):
                     yield c
+
+
+def _list_preconditions(transition: Transition, net: Net) -> Iterator[Node]:
+    """Yield conditions that hold before a transition fires."""
+    yield fold(enabling_condition(transition, net))
+    # A loss is enabled only for an instant. What lasts is the full buffer that the arrival finds.
+    if isinstance(transition, Immediate) and (triggers := find_triggers(net, [transition])):
+        yield balanced_tree(BinaryOp.OR, list(dict.fromkeys(triggers.values())))

@@ -325,3 +325,28 @@ def test_tokens_keep_their_clocks_in_split_paths() -> None:
         measure crowded = P(#q >= 9)""")
     exact = sum(math.exp(-1.5) * 1.5**k / math.factorial(k) for k in range(9, 30))
     assert near(splitting(model, "#q", seed=1, precision=0.15), "crowded", exact)
+
+
+LOSS = """units none  place queue, free = 25, request
+timed arrive : -> request ~ exp(rate = 0.6)
+immediate admit : request, free -> queue priority 2
+immediate lose : request ->
+timed serve : queue -> free ~ exp(rate = 1) servers 1
+measure lost = throughput(lose) / throughput(arrive)
+"""
+
+
+def test_loss_by_an_immediate_transition() -> None:
+    result = splitting(spn.parse(LOSS), seed=1, precision=0.05, max_firings=5e7)
+    assert result.converged
+    assert_within_sampling_error(
+        result.measures["lost"], 0.4 * 0.6**25 / (1 - 0.6**26), at_most=0.1
+    )
+
+
+@pytest.mark.parametrize(("room", "is_rare"), [(15, True), (3, False)])
+def test_plain_simulation_points_to_splitting(room: int, is_rare: bool) -> None:
+    model = spn.parse(LOSS.replace("25", str(room)))
+    result = spn.simulate(model, seed=1, precision=1e-4, max_firings=3e6)
+    assert not result.converged
+    assert any("splitting=auto" in str(note) for note in result.notes) == is_rare
