@@ -1,7 +1,6 @@
 """Stochastic Petri nets: modelling, numerical solution and simulation."""
 
 from spn.core.display import NotebookDisplay as _NotebookDisplay
-from spn.core.removed import TRACE_ADVICE as _TRACE_ADVICE
 from spn.core.version import __version__ as __version__
 lazy from spn.core.distributions.base import Distribution
 lazy from spn.core.distributions.factory import distribution
@@ -113,12 +112,6 @@ __all__ = [
     "tokens",
     "transient",
 ]
-
-
-def __getattr__(name: str) -> object:
-    if name in ("calibrate", "Calibration"):
-        raise AttributeError(f"spn.{name} was removed: {_TRACE_ADVICE}")
-    raise AttributeError(f"module 'spn' has no attribute {name!r}", name=name)
 
 
 def _render_html(subject: object) -> str | None:

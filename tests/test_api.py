@@ -145,9 +145,3 @@ def test_reprs_are_short_and_unfold_nothing(file, monkeypatch):
     monkeypatch.delattr(Unfoldable, "__getattr__")
     assert not hasattr(net, "places")
     assert repr(net).startswith("Net(ring: ") and len(repr(net)) < 100
-
-
-@pytest.mark.parametrize("name", ["calibrate", "Calibration"])
-def test_removed_name_points_to_its_replacement(name):
-    with pytest.raises(AttributeError, match="spn predict TRACE -o job"):
-        getattr(spn, name)

@@ -14,7 +14,6 @@ from typer.core import TyperCommand, TyperGroup
 
 from spn.cli.command import Command
 from spn.cli.inputs import OPTION_TYPES, expand_wildcards
-from spn.core.removed import TRACE_ADVICE
 from spn.core.version import __version__
 
 COMMANDS_BY_TASK = {
@@ -62,11 +61,6 @@ EXIT_CODES = (
 class _TaskGroup(TyperGroup):
     """Lists the commands by task."""
 
-    def resolve_command(self, ctx: Any, args: list[str]) -> Any:
-        if args[0] == "calibrate":
-            ctx.fail(f"the command calibrate was removed: {TRACE_ADVICE}")
-        return super().resolve_command(ctx, args)
-
     def format_commands(self, ctx: Any, formatter: Any) -> None:
         width = max(map(len, COMMANDS))
         for task, group in COMMANDS_BY_TASK.items():
@@ -82,10 +76,6 @@ class _StrictCommand(TyperCommand):
         for word in args:
             name = word.partition("=")[0]
             key = name[2:].replace("-", "_")
-            if name == "--all" and "--verbose" in flags:
-                ctx.fail(f"No such option: {name}. Use -v.")
-            if name == "--trace" and "--params" in flags:
-                ctx.fail(f"the option {name} was removed: {TRACE_ADVICE}")
             if (
                 name.startswith("--")
                 and name not in flags

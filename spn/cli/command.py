@@ -52,11 +52,6 @@ def flag(name: str, help: str) -> Any:
 
 
 def _parse_method(text: str) -> str:
-    if text == "state-classes":
-        raise BadParameter(
-            "the method state-classes was removed. Use auto, which solves the net exactly if "
-            "another method applies, and simulates it otherwise"
-        )
     if text not in ("auto", *METHODS):
         raise BadParameter(f"unknown method {text}; {suggest(text, ('auto', *METHODS))}")
     return text

@@ -23,7 +23,7 @@ class Export(ModelCommand):
     file: ModelFile
     output: Annotated[str, option("Output file, or - for stdout.", "FILE", "-o", "--output")]
     to: Annotated[
-        str | None, option("Format (default: by the file suffix).", "FORMAT", "--format", "--to")
+        str | None, option("Format (default: by the file suffix).", "FORMAT", "--format")
     ] = None
     lossy: Annotated[
         bool, flag("--lossy", "Convert even if features are replaced or left out.")

@@ -61,7 +61,7 @@ class FitDurations(TableCommand):
     ] = None
     plot: Annotated[
         str | None,
-        option("Write CDF and Q-Q plots (.svg, .png, .pdf).", "FILE", "-o", "--output", "--plot"),
+        option("Write CDF and Q-Q plots (.svg, .png, .pdf).", "FILE", "-o", "--output"),
     ] = None
     verbose: Verbose = False
 

@@ -64,14 +64,12 @@ def trace_path(text: str) -> Path:
 
 def model_file(text: str) -> Path:
     """Return the path of a model, which may be bundled, ``FILE#NET``, or ``-`` for stdin."""
-    from spn.io.sources import STDIN, describe_replacement, split_net_name
+    from spn.io.sources import STDIN, split_net_name
 
     if text in ("-", str(STDIN)):
         return STDIN
     path, net = split_net_name(text)
     if not path.exists():
-        if replacement := describe_replacement(path):
-            raise make_error(DataError, "E0901", f"there is no file {path}", help=replacement)
         parent = path.parent if path.parent.is_dir() else Path()
         raise _missing_file_error(
             path, parent.glob("*.spn"), parent.glob("*/*.spn"), folder("models").rglob("*.spn")

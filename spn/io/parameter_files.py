@@ -7,8 +7,6 @@ from pathlib import Path
 
 from spn.core.errors import DataError, ModelError, make_error
 from spn.core.files import decode_text, read_input
-from spn.core.model import RECORDED_STEPS
-from spn.core.removed import TRACE_ADVICE
 from spn.core.source import Source
 from spn.lang.syntax import ast
 from spn.lang.syntax.concrete_syntax import nodes
@@ -37,13 +35,6 @@ def read_settings(path: str | Path) -> dict[str, str]:
                     "each name once, and no ranges or indices"
                 )
                 raise make_error(DataError, "E0802", message, span=statement.span)
-    if RECORDED_STEPS in values:
-        # Such a file relied on conversions, such as adding `host` to `compute`. Taken literally,
-        # its values would give a wrong result.
-        message = (
-            f"{path} sets {RECORDED_STEPS}, which marks a file from the removed command calibrate"
-        )
-        raise make_error(DataError, "E0802", message, help=TRACE_ADVICE)
     return values
 
 

@@ -30,11 +30,6 @@ from spn.io.formats import format_of
 
 MAX_FILE = 32 * 2**20  # bytes
 STDIN = Path("/dev/stdin")  # the path that means standard input, on every system
-REPLACED = {
-    "async_server": "async_ps sharing=tcp",
-    "stale_sync": "ssp",
-    "sync_server": "sync_ps sharing=tcp",
-}
 
 
 def track_files() -> AbstractContextManager[dict[Path, FileVersion]]:
@@ -153,18 +148,8 @@ def _read_stdin(stream: TextIO) -> bytes:
     return data
 
 
-def describe_replacement(path: Path) -> str:
-    """Say what replaces a model of version 0.2.0, or return "" for any other path."""
-    if path.parent.name != "sgd" or path.stem not in REPLACED:
-        return ""
-    name, *settings = REPLACED[path.stem].split()
-    return f"it was replaced by sgd/{name}.spn" + "".join(f" -p {s}" for s in settings)
-
-
 def suggest_file(path: Path) -> str:
     """Suggest a similarly named model in the same directory."""
-    if replacement := describe_replacement(path):
-        return replacement
     try:
         names = [p.name for p in path.parent.iterdir() if p.suffix == ".spn"]
     except OSError:

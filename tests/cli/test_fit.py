@@ -121,7 +121,7 @@ def test_printed_distribution_is_valid_model_text(spn: Run) -> None:
 
 @pytest.mark.usefixtures("durations")
 def test_a_fit_is_plotted(spn: Run) -> None:
-    done = spn("fit", "steps.csv", "--name", "duration", "--family", "gamma", "--plot", "fit.svg")
+    done = spn("fit", "steps.csv", "--name", "duration", "--family", "gamma", "-o", "fit.svg")
     assert done.code == 0
     assert done.err == "note: wrote fit.svg\n"
     assert "<svg" in Path("fit.svg").read_text()
@@ -133,7 +133,7 @@ def test_a_fit_is_plotted(spn: Run) -> None:
     [
         (["--name", "duratio"], "did you mean duration"),
         (["--name", "duration", "--family", "gama"], "gamma"),
-        (["--name", "duration", "--plot", "fit.gif"], "formats: svg, png, pdf"),
+        (["--name", "duration", "-o", "fit.gif"], "formats: svg, png, pdf"),
     ],
 )
 def test_invalid_arguments(arguments: list[str], message: str, spn: Run) -> None:

@@ -77,7 +77,7 @@ def test_unwritable_output_fails_early(
     [
         "solve mm1k.spn -o mm1k.spn",
         "simulate mm1k.spn --checkpoint mm1k.spn",
-        "export mm1k.spn --to spn -o ./mm1k.spn",
+        "export mm1k.spn --format spn -o ./mm1k.spn",
         "sensitivity mm1k.spn -o link.spn",
         "compare mm1k.spn --over rho=0.5,1 -o mm1k.spn",
         "compare mm1k.spn --over rho=0.5,1 -o a.svg -o mm1k.spn",

@@ -98,7 +98,6 @@ def files(spn):
 
 
 def test_the_interface_stays_small():
-    """Version 0.3.0 added record, prove and plan, and plan needs the options of predict too."""
     assert len(COMMANDS) <= 20 and max(len(options(name)) for name in COMMANDS) <= 24
 
 
@@ -192,9 +191,6 @@ def test_every_option_is_read_or_rejected(spn, files, monkeypatch, line):
     ("solve mm1k.spn --seed 1 --seed 2", "only once"),
     ("solve mm1k.spn --for ''", "must not be empty"),
     ("solve mm1k.spn --for typo", "E0201"),
-    ("solve mm1k.spn --trace times.csv", "spn predict TRACE -o job.spn"),
-    ("calibrate times.csv", "spn predict TRACE -o job.spn"),
-    ("solve mm1k.spn --method state-classes", "was removed. Use auto"),
     ("solve mm1k.spn --lump off", "-O lump="),
     ("solve mm1k.spn -O lumps=off", "did you mean lump?"),
     ("solve mm1k.spn -O max_firings=many", "must be a non-negative integer"),

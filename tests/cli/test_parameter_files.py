@@ -55,15 +55,6 @@ def test_values_reach_the_model_by_every_route(spn: Run, params: str) -> None:
     assert throughput("train.spn", "--params", params, "-p", "compute=2 s") == 0.5
 
 
-def test_file_from_calibrate_is_rejected(spn: Run, params: str) -> None:
-    """Version 0.5.0 added host to compute when it read such a file."""
-    Path(params).write_text(
-        "param compute : time = 120 ms  param host : time = 30 ms  param recorded_steps : count = 6"
-    )
-    done = spn("solve", "train.spn", "--params", params)
-    assert done.code == 2 and "spn predict TRACE -o job.spn" in done.err
-
-
 @pytest.mark.parametrize(
     "case",
     [

@@ -212,7 +212,9 @@ def test_export_command(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> N
     (tmp_path / "q.spn").write_text(QUEUE)
     source = str(tmp_path / "q.spn")
     assert (
-        main(["export", source, "-p", "capacity=2", "--to", "tra", "-o", str(tmp_path / "c.tra")])
+        main(
+            ["export", source, "-p", "capacity=2", "--format", "tra", "-o", str(tmp_path / "c.tra")]
+        )
         == 0
     )
     assert {f.name for f in tmp_path.glob("c*")} >= {"c.tra", "c.sta", "c.lab", "c.q.srew"}
@@ -222,12 +224,12 @@ def test_export_command(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> N
         and "E0850" in capsys.readouterr().err
     )
     assert (
-        main(["export", source, "--to", "prsm", "-o", "-"]) == Code.USAGE
+        main(["export", source, "--format", "prsm", "-o", "-"]) == Code.USAGE
         and "formats" in capsys.readouterr().err
     )
     # an Erlang distribution
-    assert main(["export", source, "--to", "prism", "-o", "-"]) == Code.USAGE
-    assert main(["export", source, "--to", "tra", "-o", "-"]) == 0
+    assert main(["export", source, "--format", "prism", "-o", "-"]) == Code.USAGE
+    assert main(["export", source, "--format", "tra", "-o", "-"]) == 0
     out = capsys.readouterr()
     assert re.match(r"\d+ \d+\n0 ", out.out) and ".sta" in out.err
     (tmp_path / "g.spn").write_text(GSPN)

@@ -10,7 +10,6 @@ import pytest
 
 import spn
 from spn.cli.main import main
-from spn.io.sources import REPLACED
 from tests.models.shipped import MECHANISMS
 
 CONSTANT = {"spread": 0, "apply": "det(update)"}
@@ -204,14 +203,6 @@ def test_checkpoints():
 def test_invalid_configurations(name, params, advice):
     with pytest.raises(spn.ModelError, match=advice):
         spn.load(f"sgd/{name}.spn", params=params)
-
-
-@pytest.mark.parametrize("old", REPLACED)
-def test_a_removed_model_names_its_replacement(capsys, old):
-    with pytest.raises(spn.SpnError, match="replaced by"):
-        spn.load(f"sgd/{old}.spn")
-    assert main(["solve", f"sgd/{old}.spn"]) == 2
-    assert main(["check", *capsys.readouterr().err.partition("replaced by")[2].split()]) == 0
 
 
 def test_the_straggler_is_one_of_the_workers():

@@ -185,8 +185,8 @@ def test_the_checkout_is_formatted():
     ("command", "text", "code"),
     [
         ("format --stdout queue.spn", "λ", 0),
-        ("export queue.spn --to spn -o -", "λ", 0),
-        ("export queue.spn --to pnml --lossy -o -", "Büro", 0),
+        ("export queue.spn --format spn -o -", "λ", 0),
+        ("export queue.spn --format pnml --lossy -o -", "Büro", 0),
         ("solve queue.spn -p λλ=1", "λλ", 2),
         pytest.param(
             "compare sgd/async_ps.spn sgd/ssp.spn -p workers=2 --seed 2",

@@ -11,7 +11,7 @@ from spn.cli.main import main
 from tests.marks import posix_only
 
 TRACE = Path(__file__).parents[2] / "examples/plain_trace.json.gz"
-EXPORT = ["export", "basics/mm1k.spn", "--to", "spn", "-o"]
+EXPORT = ["export", "basics/mm1k.spn", "--format", "spn", "-o"]
 
 
 @pytest.fixture(autouse=True)

@@ -14,8 +14,6 @@ FOLDER = THIRD_PARTY / "cases/faults"
 CASES = {file.parent.name: json.loads(file.read_text()) for file in FOLDER.glob("*/case.json")}
 # tests/test_cache.py covers the cases about caches. Those that edit the library are ported below.
 COMMANDS = sorted(name for name, case in CASES.items() if not case.keys() & {"cache", "edit"})
-# The library has since merged this file into another.
-RENAMED = {"sgd/sync_ps_straggler.spn": "sgd/sync_ps.spn"}
 
 
 @pytest.fixture
@@ -23,7 +21,7 @@ def run(capsys):
     """Return a function that runs a command, and gives its exit code and JSON output."""
 
     def run_command(*arguments):
-        code = main([*(RENAMED.get(argument, str(argument)) for argument in arguments), "--json"])
+        code = main([*map(str, arguments), "--json"])
         return code, json.loads(capsys.readouterr().out or "null")
 
     return run_command

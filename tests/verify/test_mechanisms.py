@@ -9,7 +9,7 @@ import spn
 from tests.models.test_mechanisms import FINE, IDEAL, INSTANT, check, solve
 from tests.oracles.clusters import Cluster, Step
 
-EARLIER = Path(__file__).parents[1] / "data" / "library_0_2.json"
+SEPARATE = Path(__file__).parents[1] / "data" / "separate_nets.json"
 
 
 @pytest.mark.parametrize(
@@ -94,7 +94,7 @@ def test_weibull_failures():
     check(solve("checkpoint", "goodput", interval=1800, failure=failure), 0.756023016)
 
 
-@pytest.mark.parametrize("case", json.loads(EARLIER.read_text()), ids=lambda case: case["name"])
-def test_agrees_with_the_library_of_version_0_2(case):
-    """That library was folded by hand. Twice its 95 % half-width is 3.9 standard errors."""
+@pytest.mark.parametrize("case", json.loads(SEPARATE.read_text()), ids=lambda case: case["name"])
+def test_agrees_with_separately_written_nets(case):
+    """Those nets had no components or folding. Twice their 95 % half-width is 3.9 standard errors."""
     check(solve(case["name"], "steps", **case["params"]), case["steps"], 2 * case["half_width"])

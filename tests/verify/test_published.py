@@ -63,7 +63,5 @@ def test_intervals_cover_the_runs(title):
     assert score(title).covered.mean() >= 0.8
 
 
-def test_calibration_is_at_most_half_a_point_worse_than_in_the_previous_release():
-    """Version 0.4.0 had a mean error of 14.0 % on the data set with the known miss."""
-    points = score("scaling series, with small runs")
-    assert abs(points.error).mean() <= 0.140 + 0.005
+def test_mean_error_of_calibration_on_small_runs():
+    assert abs(score("scaling series, with small runs").error).mean() <= 0.145
