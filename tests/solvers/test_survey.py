@@ -8,7 +8,7 @@ import pytest
 
 from spn.io.loading import load, parse
 from spn.solvers import solve
-from spn.solvers.auto.methods import METHODS, load_method
+from spn.solvers.auto.methods import METHODS
 from spn.solvers.auto.survey import methods, predict_method, verify
 
 MD1 = "models/basics/md1k.spn"
@@ -58,19 +58,28 @@ def test_survey_explores_markings_when_needed():
     assert offer.cost == "more than 20,000 markings would have to be explored to decide"
 
 
-@pytest.mark.parametrize("name", list(METHODS))
-def test_applicable_methods_solve_or_give_a_reason(name):
-    """The applicability check is reliable: on models of each kind the values of all methods
-    agree.
-    """
-    texts = [
-        "timed x : a -> b ~ exp(rate = 1) servers inf\ntimed y : b -> a ~ exp(rate = 2)  servers 1\n",
-        "timed x : a -> b ~ det(1) servers inf\nimmediate y : 2*b -> 2*a\n",
-    ]
-    for text, expected in zip(texts, (6 / 5, 2.0), strict=True):
-        model = parse(f"units none\nplace a = 2, b\n{text}measure m = throughput(x)\n")
-        if survey_methods(model)[name].applies and load_method(name).exact:
-            assert solve(model, method=name)["m"] == pytest.approx(expected, rel=1e-5)
+@pytest.mark.parametrize(
+    ("text", "expected", "applicable"),
+    [
+        (
+            "timed x : a -> b ~ exp(rate = 1) servers inf  timed y : b -> a ~ exp(rate = 2) servers 1",
+            6 / 5,
+            {"ctmc", "product-form", "mrp", "simulate"},
+        ),
+        (
+            "timed x : a -> b ~ det(1) servers inf  immediate y : 2*b -> 2*a",
+            2.0,
+            {"fork-join", "deterministic", "simulate"},
+        ),
+    ],
+)
+def test_applicable_methods_solve_and_the_others_give_a_reason(text, expected, applicable):
+    model = parse(f"units none  place a = 2, b  {text}  measure m = throughput(x)")
+    offers = survey_methods(model)
+    assert {name for name, offer in offers.items() if offer.applies} == applicable
+    assert all(offers[name].reasons for name in offers.keys() - applicable)
+    for name in applicable - {"simulate"}:
+        assert solve(model, method=name)["m"] == pytest.approx(expected, rel=1e-5)
 
 
 @pytest.mark.parametrize(
