@@ -369,3 +369,17 @@ def test_only_the_run_of_an_undecided_requirement_is_repeated(monkeypatch):
     assert solved == [["median", "rate"], ["rate"]]
     assert [verdict.holds for verdict in result.properties.values()] == [True, None]
     assert result["median"] == pytest.approx(1, rel=0.01)
+
+
+@pytest.mark.parametrize("options", [{}, SURE])
+def test_condition_on_a_sum_over_replicas(options):
+    """The requirement is built separately from the net, and must still find its replicas."""
+    model = spn.parse("""for i in 1..2 {
+        place up[i] = 1, down[i]
+        timed fail[i] : up[i] -> down[i] ~ weibull(mean = 90 h, cv = 0.7)
+        timed fix[i] : down[i] -> up[i] ~ gamma(mean = 10 h, cv = 0.5)
+    }
+    measure outage = P(sum(#up[i] for i in 1..2) < 1)""")
+    (row,) = spn.compare([model], require="outage <= 0.012", **options)
+    assert row.meets
+    assert abs(row["outage"] - 0.01) <= (row.measures["outage"].error or 1e-12)

@@ -270,7 +270,7 @@ class Folder:
         return fold(self._counts(node, own))
 
     def _counts(self, node: Node, own: int | None) -> Node:
-        if isinstance(node, Aggregate) and node.replicas is self.replicas:
+        if isinstance(node, Aggregate) and node.replicas == self.replicas:
             return combine(node.op, self._over_all(node.op, node.body))
         if isinstance(node, Tokens) and node.place in self.place:
             if own is None:

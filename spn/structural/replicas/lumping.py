@@ -244,13 +244,13 @@ def _single_out(folded: Net, replicas: ReplicaClass, index: int) -> Net:
     names = {
         name: name.replace(replicas.label, str(index))
         for name, owner in folding.owners.items()
-        if owner is replicas
+        if owner == replicas
     }
     if any(link.name in names for link in folded.links):
         raise NotFoldableError("each replica has a link of its own")
 
     def split_aggregates(node: Node) -> Node:
-        if isinstance(node, Aggregate) and node.replicas is replicas:
+        if isinstance(node, Aggregate) and node.replicas == replicas:
             others = [replace(node, replicas=rest)] if rest.count else []
             return combine(node.op, [*others, _rename_places(node.body, names)])
         return rebuild_expression(node, split_aggregates)
