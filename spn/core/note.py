@@ -77,8 +77,9 @@ class Note:
         In a prediction, the fraction of the step time that is at stake, if that is known.
     shares : tuple of float
         For ``OTHER_EXITS``, the fraction of the jobs that reach the end; for ``UNFINISHED_JOBS``,
-        that of the endless jobs; and for ``DISCARDS``, that of the discarded gradients. A table has
-        one for each point. Their range replaces ``{shares}`` in the message.
+        that of the endless jobs; for ``DISCARDS``, that of the discarded gradients; and for
+        ``ROUGH_INTERVAL``, the possible effect of a heavy tail. A table has one for each point.
+        Their range replaces ``{shares}`` in the message.
     scope : str
         In a table, the points that it concerns; empty if it concerns all of them.
 

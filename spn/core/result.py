@@ -561,11 +561,17 @@ class Result(Tabular):
         if options.keys().isdisjoint({"precision", "absolute", "replications"}):
             return  # Nothing was simulated, so any interval comes from a bootstrap.
         limit = max(WIDE_INTERVAL, options.get("precision") or 0.0)
+        explained = {
+            name
+            for n in self.notes
+            if n.shares and n.kind is NoteKind.ROUGH_INTERVAL
+            for name in n.measures
+        }
         by_reason: dict[str, list[str]] = {}
         for name in names:
             e = self.measures[name]
             is_wide = (e.half_width or 0.0) > limit * abs(e.value)
-            if not (is_wide and e.confidence) or e.note:
+            if not (is_wide and e.confidence) or e.note or name in explained:
                 continue
             if name not in (options.get("precise_for") or self.measures):
                 reason = (

@@ -300,9 +300,7 @@ def run_comparison(
         checked = question.add_checks(points, measure)
         descriptions = (*training.describe_layers(loaded), *_describe_routes(loaded))
         # The scan could use all the time, of which the search after it needs most.
-        with budget.share(
-            SCAN_SHARE if analyses.span and (analyses.require or analyses.search) else 1
-        ):
+        with budget.share(SCAN_SHARE if analyses.span else 1):
             table = derive(run(checked, method, context))
         try:
             # After an interruption, the missing points could overturn any conclusion.

@@ -93,8 +93,13 @@ def add_crossovers(
     crossings = []
 
     def solve_at(pair: Sequence[Point], x: float) -> float:
-        step = run_step([point.with_params({over: x}) for point in pair], solver, context)
-        if not step.converged:
+        with budget.share(1 / BISECTIONS):  # A simulation may use all the time that it gets.
+            step = run_step([point.with_params({over: x}) for point in pair], solver, context)
+        # A simulation that has only missed its precision still has a valid interval.
+        estimates = [row.measures.get(measure) for row in step]
+        if not (
+            step.converged or all(e and e.confidence and not e.is_provisional for e in estimates)
+        ):
             errors = [row.error.diagnostics[0].message for row in step if row.error]
             raise make_error(AnalysisError, "E0906", "; ".join(errors or step.warnings()))
         return _difference(step.rows, measure)
@@ -123,7 +128,8 @@ def add_crossovers(
             low, high = (table.format_coordinate(over, x) for x in (bracket.low, bracket.high))
             location = f"at {over} = {low}" if low == high else f"between {over} = {low} and {high}"
             table = table.annotate(
-                f"{above} overtakes {below} in {measure}{where} {with_unit(location, table.unit(over)[0])}."
+                f"The measure `{measure}` becomes higher for {above} than for {below}{where} "
+                f"{with_unit(location, table.unit(over)[0])}."
             )
             crossings.append(
                 {

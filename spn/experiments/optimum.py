@@ -366,4 +366,6 @@ def _describe_limits(table: ResultTable, optimum: _Optimum) -> Iterator[str]:
             subject = "That is" if optimum.at == end else "This includes"
             yield f"{subject} the {side} end of the search, so a better value may lie {direction} it."
         elif curve.rows[beyond].meets is False:
-            yield f"A requirement fails just {direction} that."
+            edge = format_value(table, beyond, curve.over)
+            is_near = isinstance(end, int) or not curve.is_simulated(optimum.at)
+            yield f"A requirement fails {f'just {direction} that' if is_near else f'at {edge} itself'}."

@@ -11,6 +11,8 @@ import numpy as np
 from spn.core import budget
 from spn.core.arrays import Floats
 from spn.core.errors import Diagnostic, require
+from spn.core.expr.dimensions import TIME
+from spn.core.formatting import quantity
 from spn.core.model import Model
 from spn.core.note import Note
 from spn.core.result import NOT_CONVERGED, Estimate, Result
@@ -90,10 +92,9 @@ class PairedSimulation(Solver):
             estimation = PairedEstimation(model, options, control, None, "auto")
             estimation.simulator.first = self.first
             result = estimation.result()
-        note = (
-            f"averages from {self.warmup:g} s to {self.horizon:g} s over {self.replications} "
-            "replications with common random numbers"
-        )
+        start, end = (quantity(x or 0.0, TIME) for x in (self.warmup, self.horizon))
+        runs = max(map(len, result.details["observations"].values()), default=self.replications)
+        note = f"averages from {start} to {end} over {runs} replications with common random numbers"
         return replace(result, reason=self.title, notes=(Note(note), *result.notes))
 
 
@@ -145,9 +146,26 @@ def linear_combination(
             error = math.hypot(error, allowance)
         # Pairing cancels the usual noise, so firings that no replication contains can dominate.
         error += sum(abs(w) * result.details["bias"][measure] for w, result in terms)
+        error += _bound_tail_bias(terms, measure, combined)
     return replace(
         total, kind="statistical", method=Simulation.name, error=error, confidence=confidence
     )
+
+
+def _bound_tail_bias(
+    terms: Sequence[tuple[float, Result]], measure: str, combined: Floats
+) -> float:
+    """Return the effect on a paired sum of the delays that are too long to have been drawn.
+
+    All models lack the same draws, so their biases partly cancel. They are taken to cancel no better
+    than the noise, which comes mostly from the longest delays that were drawn.
+    """
+    biases = [w * r.details.get("tail_bias", {}).get(measure, 0.0) for w, r in terms]
+    total = sum(map(abs, biases))
+    noise = sum(abs(w) * np.std(r.details["pseudo_values"][measure]) for w, r in terms)
+    if not (0 < total < math.inf and 0 < noise < math.inf):
+        return total
+    return min(total, abs(sum(biases)) + total * float(combined.std() / noise))
 
 
 def _use_controls(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import sys
 from collections.abc import Callable, Sequence
 
@@ -33,7 +34,11 @@ def scan_values(ends: Sequence[Point], name: str) -> list[float]:
     )
     low, high = values
     if 0 < GEOMETRIC_RATIO * low <= high:
-        values = np.geomspace(low, high, SCAN_POINTS).tolist()
+        values = [
+            low,
+            *(_shorten(x, x) for x in np.geomspace(low, high, SCAN_POINTS)[1:-1].tolist()),
+            high,
+        ]
     else:
         values = np.linspace(low, high, SCAN_POINTS).tolist()
     return sorted({round(x) for x in values}) if parameters[0].kind == "count" else values
@@ -61,7 +66,15 @@ def search_window(
 
 def halve(first: float, second: float) -> float:
     """Return the middle, which is a count if the ends are."""
-    return (first + second) // 2 if isinstance(first, int) else (first + second) / 2
+    if isinstance(first, int):
+        return (first + second) // 2
+    return _shorten((first + second) / 2, second - first)
+
+
+def _shorten(value: float, step: float) -> float:
+    """Round to the digits that a step needs, or to six. With all, a constant delay would be inexact."""
+    resolution = min(abs(step) / 10, abs(value) * 1e-5)
+    return round(value, -math.floor(math.log10(resolution))) if resolution else value
 
 
 def read_certain_margin(row: Row) -> float:

@@ -28,6 +28,7 @@ from spn.experiments.paired import linear_combination
 from spn.experiments.runner import Context, Point, describe_unused, run
 from spn.io.loading import ModelSource
 from spn.lang.dependencies import list_effective
+from spn.simulation.common_random_numbers import list_unpairable
 from spn.solvers import Solver
 from spn.solvers.auto.methods import AUTO, METHODS, load_method
 from spn.solvers.auto.selection import without_replicas
@@ -141,8 +142,11 @@ def sensitivity(
     _, _, n_links = count_nodes(model.net)
     candidates = "transitions and links" if n_links else "transitions"
     for name in base.measures:
-        table = table.annotate(*_describe_strongest(ranked[name], base))
         speeds = list(filter(_is_speed, ranked[name]))
+        # The sentence on the bottleneck would repeat it.
+        is_repeated = len(base.measures) == 1 and speeds and speeds[0] is ranked[name][0]
+        if not is_repeated or any(map(_needs_smaller_step, ranked[name])):
+            table = table.annotate(*_describe_strongest(ranked[name], base))
         # At a kink, a speed without a derivative may matter most.
         if any(map(_needs_smaller_step, speeds)):
             continue
@@ -163,11 +167,7 @@ def sensitivity(
         message = f"{SKIPPED}: {', '.join(skipped)}"
         notes.append(Note(message, NoteKind.NOT_VARIED, subjects=tuple(skipped)))
     if not context.paired and any(e.confidence for e in base.measures.values()):
-        notes.append(
-            Note(
-                "the intervals are wide because they compare independent simulations; --horizon narrows them with common random numbers"
-            )
-        )
+        notes.append(_explain_wide_intervals(model))
     table = replace(
         table.annotate(bottleneck=bottlenecks, result=base.to_dict()),
         rows=tuple(row for name in base.measures for row in ranked[name]),
@@ -218,6 +218,14 @@ def _select_strongest(rows: Sequence[Row], n: int) -> Sequence[Row]:
 
 def _is_speed(row: Row) -> bool:
     return row.result is not None and row.result.details["kind"] == "speed"
+
+
+def _explain_wide_intervals(model: Model) -> Note:
+    model.net.unfold()
+    advice = "--horizon narrows them with common random numbers"
+    if list_unpairable(model):
+        advice = "a smaller --precision narrows them"
+    return Note(f"the intervals are wide because they compare independent simulations; {advice}")
 
 
 def _describe_strongest(rows: Sequence[Row], base: Result) -> Iterator[str]:

@@ -26,7 +26,7 @@ from spn.core.distributions.capped import Truncated
 from spn.core.distributions.histogram import decompose
 from spn.core.distributions.random import Words
 from spn.core.errors import AnalysisError, make_error
-from spn.core.measure import atoms, follows_gradients
+from spn.core.measure import Measure, atoms, follows_gradients
 from spn.core.model import Model
 from spn.core.net.model import Net, cached_by_net, timed_transitions
 from spn.routes.jobs.delays import bound_delays
@@ -147,20 +147,21 @@ class SynchronisedSimulator(Simulator):
 def describe_replications(estimation: Estimation, sample: Outcome) -> dict[str, Any]:
     """Return what a paired difference needs to know about each measure.
 
-    That is the ``observations`` of the replications, their jackknife ``pseudo_values``, and the
-    possible ``bias``, which pairing does not cancel.
+    That is the ``observations`` of the replications, their jackknife ``pseudo_values``, the
+    ``tail_bias`` from delays too long to have been drawn, and any other possible ``bias``.
     """
     assert isinstance(sample, Sample)
     rows = sample.each
     n = len(rows)
     others = rows.sum(axis=0) - rows
-    details: dict[str, Any] = {"observations": {}, "pseudo_values": {}, "bias": {}}
+    details: dict[str, Any] = {"observations": {}, "pseudo_values": {}, "bias": {}, "tail_bias": {}}
     for name, function in estimation.functions.items():
         value = estimation.assessment.intervals[name].value
         leave_one_out = (function(row[1:] / row[0]) for row in others)
         details["observations"][name] = [function(row[1:] / row[0]) for row in rows]
         details["pseudo_values"][name] = [n * value - (n - 1) * x for x in leave_one_out]
-        details["bias"][name] = estimation.assessment.find_bias(name)
+        details["bias"][name] = estimation.assessment.find_bias(name, heavy_tail=False)
+        details["tail_bias"][name] = estimation.assessment.find_bias(name, heavy_tail=True)
     return details
 
 
@@ -211,15 +212,21 @@ class PairedEstimation(HorizonDelayEstimation):
         }
 
 
-def check_time_averages(model: Model) -> None:
-    """Raise AnalysisError E0624 unless all measures are averages over time or jobs."""
+def list_unpairable(model: Model) -> list[Measure]:
+    """Return the measures that are no averages over time or jobs."""
     # One log cannot follow both gradients and jobs.
     kinds = {LONG_RUN} if any(map(follows_gradients, model.measures)) else {LONG_RUN, JOBS}
-    for m in bound_delays(model).measures:
-        has_quantile = any(map(is_quantile, atoms(m.body)))
-        if has_quantile or not kinds.issuperset(measure_kinds(m.body)):
-            message = (
-                f"measure {m.name} is not a time average; differences are estimated only for time "
-                "averages"
-            )
-            raise make_error(AnalysisError, "E0624", message, span=m.span)
+    return [
+        m
+        for m in bound_delays(model).measures
+        if any(map(is_quantile, atoms(m.body))) or not kinds.issuperset(measure_kinds(m.body))
+    ]
+
+
+def check_time_averages(model: Model) -> None:
+    """Raise AnalysisError E0624 unless all measures are averages over time or jobs."""
+    if others := list_unpairable(model):
+        m = others[0]
+        message = f"common random numbers apply only to averages, which {m.name} is not"
+        help = "leave out --horizon, or add -O paired=false to compare independent runs"
+        raise make_error(AnalysisError, "E0624", message, span=m.span, help=help)

@@ -165,7 +165,7 @@ def test_tie_between_bottlenecks_is_reported(mean, is_tie):
         f"""units none  place a = 1, b  measure x = throughput(u)
         timed u : a -> b ~ exp(mean = {mean})  timed v : b -> a ~ exp(mean = 1)"""
     )
-    assert ("v may matter as much" in spn.sensitivity(model).summary[1]) == is_tie
+    assert ("v may matter as much" in spn.sensitivity(model).summary[0]) == is_tie
 
 
 @pytest.mark.slow

@@ -189,3 +189,28 @@ def test_buffers_that_seldom_fill_get_a_conservative_difference(seed: int) -> No
     difference, ratio = second.measures["difference"], second.measures["ratio"]
     assert difference.low < 0.0096127 < difference.high < first.measures["x"].error
     assert ratio.low < 1.01 < ratio.high and "few replications differ" in difference.note
+
+
+PARETO = """param work : time = 1 s  place waiting, idle = 1, busy
+timed arrive : -> waiting ~ exp(rate = 0.5/s)
+immediate start : waiting, idle -> busy
+timed serve : busy -> idle ~ pareto(alpha = 2.5, scale = 0.6 * work)
+measure wait = sojourn(waiting)"""
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_unseen_tail_cancels_between_similar_models(seed: int) -> None:
+    """By Pollaczek and Khinchine, the wait is 0.45 work^2 / (1 - work / 2)."""
+    grid = {"work": ["1 s", "0.98 s"]}
+    options = {"horizon": 10_000, "warmup": 500, "difference": True, "n_jobs": 1}
+    row = spn.compare([spn.parse(PARETO)], grid, seed=seed, **options).rows[1]
+    gap = row.measures["difference"]
+    assert gap.low < 0.45 * 0.98**2 / 0.51 - 0.9 < gap.high < 0
+
+
+def test_a_quantile_is_compared_without_pairing() -> None:
+    model = spn.parse(f"{PARETO}  measure median = quantile(0.5, time from arrive to serve)")
+    with pytest.raises(spn.AnalysisError, match="paired=false"):
+        spn.compare([model], {"work": ["1 s", "0.9 s"]}, measure="median", horizon=100)
+    table = spn.sensitivity(model, "median", "simulate", seed=1, precision=0.05, n_jobs=1)
+    assert any("a smaller --precision narrows" in text for text in table.warnings())

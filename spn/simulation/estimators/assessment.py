@@ -169,9 +169,13 @@ class Assessment:
         may_end = self.excess(name) <= 1 or self.has_own_rule or self.effort >= LONG_RUN
         return may_end and self.intervals[name].relative() > MAX_HEAVY_TAIL_WIDTH
 
-    def find_bias(self, name: str) -> float:
-        """Return the largest error that any problem may cause in a measure, in base units."""
-        relative = max((p.bias for p in self.problems if name in p.measures), default=0.0)
+    def find_bias(self, name: str, *, heavy_tail: bool | None = None) -> float:
+        """Return the largest error that any problem may cause in a measure, in base units.
+
+        `heavy_tail` selects only the problems of that kind, or only the others.
+        """
+        problems = (p for p in self.problems if heavy_tail in (None, p.heavy_tail))
+        relative = max((p.bias for p in problems if name in p.measures), default=0.0)
         value = self.intervals[name].value
         if math.isinf(relative):
             return math.inf

@@ -11,7 +11,6 @@ import math
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 
-from spn.core.formatting import percent
 from spn.core.note import NoteKind
 from spn.simulation.estimators.assessment import MARGIN, Assessment
 from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, NetFacts, Problem, Severity
@@ -78,7 +77,7 @@ def check_heavy_tail(
     if size and bias > MIN_TAIL_BIAS * min(interval.half_width, precision * size):
         message = (
             f"the interval of {name} is still too wide, because {cause} has a heavy tail: delays "
-            f"too rare for this run may change the value by {percent(bias / size, 2)}, and a "
+            "too rare for this run may change the value by {shares}, and a "
             "longer run helps only slowly; ask for less precision, bound the delay, or measure a "
             "quantile"
         )

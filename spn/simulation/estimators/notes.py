@@ -21,7 +21,7 @@ from spn.core.measure import Average, FiringRate, Measure, Reward, Throughput, a
 from spn.core.net.model import Net
 from spn.core.net.names import get_array, list_statements
 from spn.core.note import GROWTH_KINDS, Note, NoteKind, merge_notes
-from spn.core.result import NEAR_ZERO, Result
+from spn.core.result import NEAR_ZERO, WIDE_INTERVAL, Result
 from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.assessment import Assessment
 from spn.simulation.estimators.batch_means import REPLICATIONS
@@ -68,6 +68,14 @@ def explain_missed_target(assessment: Assessment, sample: Outcome) -> Note:
     widest = max(wide, key=lambda name: (name not in assessment.unseen, assessment.excess(name)))
     message = f"the interval of {widest} is still too wide; {advice}"
     return Note(message, NoteKind.ROUGH_INTERVAL, (widest,))
+
+
+def note_heavy_tails(assessment: Assessment) -> Iterator[Note]:
+    """Name the heavy tails that make up most of a wide interval, since more runs would hardly help."""
+    for problem in assessment.problems:
+        for name in problem.measures if problem.heavy_tail else ():
+            if 2 * problem.bias > assessment.intervals[name].relative() > WIDE_INTERVAL:
+                yield problem.to_note()
 
 
 def suggest_splitting(result: Result, measures: Iterable[Measure]) -> Iterator[Note]:

@@ -76,6 +76,8 @@ def note_doubts(
     is_explained = assessment.blocked(Severity.UNSAMPLED) or control.interrupted
     if not (meets_target or is_explained):
         yield notes.explain_missed_target(assessment, sample)
+    elif assessment.options.replications is not None:
+        yield from notes.note_heavy_tails(assessment)
 
 
 def note_constants(assessment: Assessment) -> Iterator[Note]:

@@ -110,3 +110,14 @@ def test_measures_without_a_growing_backlog_keep_their_precision(name: str) -> N
     """After a million firings, the unseen 9 % of the waiting would exceed this precision."""
     result = simulate(UNAFFECTED[name], precision=0.03, max_firings=1.2e6)
     assert result.measures["x"].error <= 0.03 * result["x"]
+
+
+def test_points_of_a_sweep_share_one_note_on_a_heavy_tail():
+    model = spn.parse("""param load : 1/s = 0.5/s  place queue
+        timed arrive : -> queue ~ exp(rate = load)
+        timed serve : queue -> ~ lognormal(mean = 1 s, cv = 2) servers 1
+        measure jobs = E(#queue)""")
+    options = {"method": "simulate", "seed": 1, "precision": 0.002, "max_firings": 2e6, "n_jobs": 1}
+    table = spn.sweep(model, {"load": ["0.3/s", "0.4/s", "0.5/s"]}, **options)
+    (note,) = (note for note in table.list_notes() if "has a heavy tail" in note.message)
+    assert len(note.shares) == 3

@@ -114,7 +114,10 @@ class Problem:
 
     def to_note(self) -> Note:
         """Return the note that reports this problem in a result."""
-        return Note(self.message, self.kind, tuple(sorted(self.measures)), self.subjects)
+        shares = (self.bias,) if self.heavy_tail else ()
+        return Note(
+            self.message, self.kind, tuple(sorted(self.measures)), self.subjects, shares=shares
+        )
 
 
 @immutable()
