@@ -129,6 +129,8 @@ nav:
       - theory/references.md
   - Evidence:
       - validation.md
+      - validation-files.md
+      - validation-intervals.md
       - benchmarks.md
       - papers.md
       - comparison.md

@@ -1,4 +1,4 @@
-"""Regenerate docs/validation.md, or only the sections that are named as arguments.
+"""Regenerate the tables of docs/validation*.md, or only the sections that are named as arguments.
 
 A section whose third-party data is missing keeps its text.
 """
@@ -31,7 +31,7 @@ from tests.validation import (
 from tests.validation.recordings import cluster_series
 
 HERE = Path(__file__).parent
-PAGE = HERE.parents[1] / "docs" / "validation.md"
+DOCS = HERE.parents[1] / "docs"
 
 
 def table(titles, rows):
@@ -173,7 +173,7 @@ def branches():
 
 def architectures():
     study = runpy.run_path(str(HERE.parents[1] / "examples/papers/reproduce.py"))
-    return study["reproduce"](PAGE.parent / "images/papers.svg")
+    return study["reproduce"](DOCS / "images/papers.svg")
 
 
 def later():
@@ -230,8 +230,9 @@ for section in sys.argv[1:] or SECTIONS:
     except FileNotFoundError as missing:
         print(f"keeping the section {section}, since {missing.filename} is missing")
         continue
-    before, after = re.split(
-        f"(?s)(?<=<!-- {section} -->).*?(?=<!-- end -->)", PAGE.read_text(), maxsplit=1
-    )
-    PAGE.write_text(f"{before}\n\n{text}\n\n{after}")
+    marker = f"<!-- {section} -->"
+    (page,) = (p for p in DOCS.glob("validation*.md") if marker in p.read_text(encoding="utf-8"))
+    pattern = f"(?s)(?<={marker}).*?(?=<!-- end -->)"
+    before, after = re.split(pattern, page.read_text(encoding="utf-8"), maxsplit=1)
+    page.write_text(f"{before}\n\n{text}\n\n{after}", encoding="utf-8")
     print(text, flush=True)

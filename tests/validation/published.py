@@ -237,9 +237,9 @@ DATA_SETS = [
         "as ZB-H1. We leave out ZB-2p, because the library has no net for it. A run "
         "without a profile of its own uses the profile of the first run. In the two 1F1B "
         "schedules, a stage waits while it sends (`blocking`), as in Megatron-LM without "
-        "overlap. We added this wait after seeing that the interleaved schedule was "
-        "predicted 6 % too fast. The wait has no fitted constant, and without it the mean"
-        " error was 2.8 %.",
+        "overlap. The wait has no fitted constant, but was chosen with these runs in view. "
+        "Without it, the interleaved schedule is predicted 6 % too fast, and the mean "
+        "error is 2.8 %.",
         rows=lambda r: r.schedule != "ZB-2p",
         series=lambda r: r.model,
         step_time=lambda r: r.microbatches * r.micro_batch / (r.stages * r.samples_per_gpu_s),
@@ -286,8 +286,8 @@ DATA_SETS = [
         calibration="the fewest nodes; measured collectives",
         remarks="One run takes twice as long as comparable runs. Without that run, the mean error"
         " is 2.7 %. The source does not say which precision the gradients had, or whether"
-        " their exchange overlapped computation. We assumed four bytes per value and no "
-        "overlap, after seeing the measurements.",
+        " their exchange overlapped computation. We assume four bytes per value and no "
+        "overlap, which were chosen with the measurements in view.",
         rows=lambda r: r.pp == r.tp == 1,
         series=lambda r: (r.model, r.zero, r.micro_batch),
         step_time=lambda r: r.global_batch * 4096 / r.tokens_per_s,
