@@ -172,7 +172,7 @@ def list_predictions():
 
 
 def measure_predictions(trees):
-    """Yield table rows with the CPU seconds of each checkout, and this version's peak memory."""
+    """Yield table rows with this checkout's CPU seconds and peak memory, and any comparison."""
     for label, arguments in list_predictions():
         yield measure_workload(label, trees, "predict", *arguments)
     yield measure_workload("`spn plan`, over 1,000 candidates", trees, "search")
@@ -183,7 +183,8 @@ def measure_predictions(trees):
 
 def measure_workload(label, trees, *workload):
     seconds, memory = zip(*(run_workload(tree, *workload) for tree in trees), strict=True)
-    return [label, *format_cells(seconds), f"{memory[0]:.0f}"]
+    own, *comparison = format_cells(seconds)
+    return [label, own, f"{memory[0]:.0f}", *comparison]
 
 
 def measure_recorder(trees):
@@ -212,13 +213,22 @@ def format_cells(values):
     return [cell.replace("nan", "-") for cell in cells]
 
 
-def format_table(titles, rows):
-    """Return the lines of a Markdown table, and print each as it is measured."""
-    lines = [f"| {' | '.join(titles)} |", "| --- |" + " ---: |" * len(titles[1:])]
+def format_table(titles, rows, comparison=()):
+    """Return the lines of a Markdown table, and print each row as it is measured.
+
+    The rows end with the columns named in `comparison`. These are only printed, because the page
+    describes one version.
+    """
+    lines = [format_row(titles), "| --- |" + " ---: |" * len(titles[1:])]
+    print(format_row([*titles, *comparison]), flush=True)
     for row in rows:
-        lines.append(f"| {' | '.join(row)} |")
-        print(lines[-1], flush=True)
+        lines.append(format_row(row[: len(titles)]))
+        print(format_row(row), flush=True)
     return lines
+
+
+def format_row(cells):
+    return f"| {' | '.join(cells)} |"
 
 
 def write_section(name, lines):
@@ -230,7 +240,8 @@ def write_section(name, lines):
 
 def describe_machine():
     machine = f"{os.cpu_count()} {platform.machine()} cores with Python {platform.python_version()}"
-    return f"The times were measured on {time.strftime('%Y-%m-%d')}, on {machine}."
+    date = time.strftime("%Y-%m-%d")
+    return f"The times of `spn` {spn.__version__} were measured on {date}, on {machine}."
 
 
 def write_mechanisms():
@@ -255,7 +266,9 @@ def write_mechanisms():
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--baseline", nargs=2, metavar=("LABEL", "CHECKOUT"), help="add a column")
+    parser.add_argument(
+        "--baseline", nargs=2, metavar=("LABEL", "CHECKOUT"), help="also print a comparison with it"
+    )
     parser.add_argument("--no-install", action="store_true", help="skip the fresh installation")
     parser.add_argument(
         "--predictions", action="store_true", help="only print the costs of predict and record"
@@ -268,13 +281,15 @@ def main():
         write_mechanisms()
         return
     trees = [ROOT]
-    columns = [spn.__version__]
+    comparison = []
     if options.baseline:
         label, checkout = options.baseline
         trees.append(Path(checkout).resolve())
-        columns += [label, "ratio"]
-    predictions = format_table(["prediction", *columns, "MB"], measure_predictions(trees))
-    recording = format_table(["cost", *columns], measure_recorder(trees))
+        comparison = [label, "ratio"]
+    predictions = format_table(
+        ["prediction", "CPU s", "MB"], measure_predictions(trees), comparison
+    )
+    recording = format_table(["cost", "added"], measure_recorder(trees), comparison)
     if options.predictions:
         return
     write_section("machine", [describe_machine()])
@@ -283,7 +298,7 @@ def main():
     with tempfile.TemporaryDirectory() as folder:
         measured = measure(trees, Path(folder), not options.no_install)
         rows = ([label, *format_cells(values)] for label, *values in measured)
-        write_section("solvers", format_table(["benchmark", *columns], rows))
+        write_section("solvers", format_table(["benchmark", "value"], rows, comparison))
     titles = ["task", "other tool", "its time", "time of `spn`", "ratio"]
     write_section("tools", format_table(titles, measure_other_tools()))
     write_mechanisms()
