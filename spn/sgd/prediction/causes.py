@@ -21,8 +21,8 @@ from spn.sgd.mechanism import Trait
 from spn.sgd.model.scenario import list_paces, read_values
 from spn.sgd.prediction.advice import Simulate
 from spn.sgd.prediction.basis import Basis
+from spn.sgd.prediction.bottleneck_fits import OVERLOAD_FACTOR
 from spn.sgd.prediction.findings import Cause
-from spn.sgd.prediction.fitting import OVERLOAD_FACTOR
 from spn.sgd.prediction.losses import (
     MINOR_SHARE,
     TOLERANCE,

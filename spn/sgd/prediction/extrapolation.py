@@ -18,7 +18,7 @@ from spn.sgd.empirical import MEASUREMENT_ERROR, RUN_ERROR
 from spn.sgd.mechanism import Trait
 from spn.sgd.model.scenario import TrainingPlan, list_paces, read_values, try_plans
 from spn.sgd.prediction.basis import Basis
-from spn.sgd.prediction.fitting import MIN_LOAD, SIGNIFICANT_SLOWDOWN, SUSPECT_SCORE
+from spn.sgd.prediction.bottleneck_fits import MIN_LOAD, SIGNIFICANT_SLOWDOWN, SUSPECT_SCORE
 from spn.sgd.prediction.intervals import Outcome, Z
 from spn.sgd.prediction.losses import TOLERANCE, Loss, apply_known, waits_for_slowest
 from spn.sgd.prediction.sensitivity import WIDE_RATIO, Effects

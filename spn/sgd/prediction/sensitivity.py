@@ -24,8 +24,9 @@ from spn.sgd.empirical import LAYER_LAUNCH, RATE_DRIFT, SCALING_LOSS
 from spn.sgd.mechanism import Trait
 from spn.sgd.model.scenario import TrainingPlan
 from spn.sgd.model.settings import Values
-from spn.sgd.prediction.fitting import MIN_LOAD, SMALL_INPUT_CHANGE, compare_variants
+from spn.sgd.prediction.bottleneck_fits import MIN_LOAD
 from spn.sgd.prediction.intervals import Outcome
+from spn.sgd.prediction.linear_model import SMALL_INPUT_CHANGE, compare_variants
 from spn.sgd.prediction.measured import Run
 from spn.sgd.prediction.posterior import CalibratedInputs
 from spn.sgd.prediction.priors import QUEUE, Prior, interpolate_links

@@ -46,9 +46,9 @@ from spn.sgd.prediction import intervals, verdicts
 from spn.sgd.prediction.anchoring import find_misfit, follow_runs, weigh_inputs
 from spn.sgd.prediction.assumptions import list_assumptions, mark_undetermined
 from spn.sgd.prediction.basis import Basis
+from spn.sgd.prediction.bottleneck_fits import MIN_LOAD
 from spn.sgd.prediction.caveats import find_caveats
 from spn.sgd.prediction.extrapolation import Bounds, bound_plans, explain_bounds
-from spn.sgd.prediction.fitting import MIN_LOAD
 from spn.sgd.prediction.replay import configure_traced
 from spn.sgd.prediction.result import Prediction, describe_run, find_rate
 from spn.sgd.prediction.sensitivity import (

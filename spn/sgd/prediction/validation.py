@@ -22,7 +22,8 @@ from spn.sgd.model.scenario import TrainingPlan, list_parameters
 from spn.sgd.model.settings import Values
 from spn.sgd.prediction.basis import Basis
 from spn.sgd.prediction.checks import check_size
-from spn.sgd.prediction.fitting import has_same_values, scale_pass
+from spn.sgd.prediction.fitting import has_same_values
+from spn.sgd.prediction.linear_model import scale_pass
 from spn.sgd.prediction.measured import Run, check_passes, read_runs
 from spn.sgd.prediction.plans import keep_global_batch, resolve_workers
 from spn.sgd.prediction.request import list_declared
