@@ -92,7 +92,6 @@ nav:
       - how-to/editors.md
   - Reference:
       - reference/glossary.md
-      - reference/other-tools.md
       - reference/language.md
       - reference/commands.md
       - reference/analyses.md

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 from pathlib import Path
 
 import pytest
@@ -10,7 +11,7 @@ import pytest
 import spn
 from spn.cli.main import main
 from tests.examples.console import check_block, is_another_sample, is_excerpt, regenerate
-from tests.examples.documents import DOCUMENTS, ROOT, Block, Runner, blocks, check_marks
+from tests.examples.documents import COPIED, DOCUMENTS, ROOT, Block, Runner, blocks, check_marks
 from tests.marks import slow
 
 TOURS = [path for path in DOCUMENTS if path.parent.name == "how-to"]  # overlap with tests/cli
@@ -31,11 +32,21 @@ def test_every_block_of_a_document_runs(document: Path, tmp_path: Path) -> None:
             raise AssertionError(f"{document.name}, line {block.line}: {error}") from error
 
 
-def test_the_home_page_shows_examples_that_the_readme_runs() -> None:
+def test_the_tutorial_builds_the_model_of_the_readme() -> None:
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
-    command, model = blocks((ROOT / "docs/index.md").read_text(encoding="utf-8"))
-    assert model.text in readme and command.text in readme
+    (model,) = (block for block in blocks(readme) if block.language == "spn")
     assert model.text in (ROOT / "docs/tutorials/sgd-net.md").read_text(encoding="utf-8")
+
+
+@pytest.mark.heavy
+def test_the_main_job_needs_no_file_of_the_clone(tmp_path: Path) -> None:
+    readme = (ROOT / "README.md").read_text(encoding="utf-8")
+    main_job, _, output = list(blocks(readme))[:3]
+    runner = Runner(tmp_path)
+    for name in COPIED:
+        shutil.rmtree(tmp_path / name)
+    check_block(runner, main_job)
+    check_block(runner, output)
 
 
 def test_the_tables_of_the_readme_fit_a_terminal() -> None:
@@ -70,8 +81,6 @@ def read_accuracy(section: str, label: str) -> tuple[str, str, str, str]:
 # For each row of the README's table: its link, and the generated table and row that it summarises.
 ACCURACY_ROWS = {
     "real-architectures": ("architectures", "all"),
-    "later-recordings": ("later", "all"),
-    "slow-links-and-shallow-queues": ("slow_links", "deep queue"),
     "gpu-jobs": ("gpu", "mean absolute error"),
     "published-runs-with-and-without-small-runs": ("scaling", "scaling series, from one device"),
 }
@@ -81,13 +90,10 @@ def test_the_accuracy_table_of_the_readme_repeats_the_validation() -> None:
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
     rows = dict(re.findall(r"(?m)^\| \[.*\]\(docs/validation.md#(.*?)\) \| (.*) \|$", readme))
     assert rows.keys() == ACCURACY_ROWS.keys()
-    errors = []
     for anchor, source in ACCURACY_ROWS.items():
         error, baseline, covered, width = read_accuracy(*source)
-        errors.append(float(error.split()[0]))
         expected = [round_error(error), round_error(baseline), covered, f"±{width}"]
         assert [cell.split(" (")[0] for cell in rows[anchor].split(" | ")] == expected
-    assert f"errors are {min(errors):.0f} to {max(errors):.0f} %" in " ".join(readme.split())
 
 
 def round_error(cell: str) -> str:

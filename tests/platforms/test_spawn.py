@@ -145,9 +145,8 @@ def test_the_installed_program_prints_the_prediction_of_the_readme(monkeypatch):
     monkeypatch.setenv("COLUMNS", documents.COLUMNS)
     shutil.copytree(documents.ROOT / "examples", "examples")
     blocks = list(documents.blocks((documents.ROOT / "README.md").read_text(encoding="utf-8")))
-    main_job = next(block.text for block in blocks if "spn predict" in block.text)
-    command = documents.SET_UP.sub("", main_job).replace("\\\n", "").removeprefix("spn")
-    shown = next(block.text for block in blocks if block.language == "output")
+    example = next(block.text for block in blocks if block.text.startswith("$ spn predict"))
+    command, shown = example.replace("\\\n", "").removeprefix("$ spn").split("\n", 1)
     with start_command(command) as process:
         printed = process.communicate(timeout=PATIENCE)[0]
     assert is_excerpt(shown.splitlines(), printed.splitlines()), printed
