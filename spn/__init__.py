@@ -27,7 +27,7 @@ lazy from spn.sgd.hardware.cluster import Cluster, read_cluster
 lazy from spn.sgd.job.profile import Profile
 lazy from spn.sgd.planning.result import Recommendation
 lazy from spn.sgd.planning.run import plan
-lazy from spn.sgd.prediction.result import Prediction
+lazy from spn.sgd.prediction.report.result import Prediction
 lazy from spn.sgd.prediction.run import predict
 lazy from spn.sgd.reading.read import read_profile
 lazy from spn.simulation import simulate

@@ -43,7 +43,7 @@ ROWS = {
     "points of a `sweep`": ["lang.studies.MAX_POINTS"],
     "points of a curve": ["experiments.transient.MAX_POINTS"],
     "replications": ["simulation.options.MAX_REPLICATIONS"],
-    "numbers of workers": ["sgd.prediction.plans.MAX_SIZES"],
+    "numbers of workers": ["sgd.prediction.request.plans.MAX_SIZES"],
     "vanishing": ["statespace.vanishing.LARGEST_LOOP"],
     "time in": ["simulation.timeline.FURTHEST"],
     "firings in": ["viz.tokengame.standalone.MAX_RECORDED"],

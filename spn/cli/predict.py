@@ -31,7 +31,7 @@ from spn.core.output_kinds import OutputKind
 from spn.core.outputs import check_output, check_text_output
 
 if TYPE_CHECKING:
-    from spn.sgd.prediction.result import Prediction
+    from spn.sgd.prediction.report.result import Prediction
 
 
 @dataclass(kw_only=True)
@@ -149,7 +149,7 @@ class PredictionCommand(TraceCommand):
 
     def present(self, prediction: Prediction, shown: Sequence[ResultBlock] = ()) -> int:
         """Print what has not been `shown`, write the output files and return the exit code."""
-        from spn.sgd.prediction.result import MAX_WARNINGS
+        from spn.sgd.prediction.report.result import MAX_WARNINGS
 
         if self.json:
             print_json(data := prediction.to_dict())

@@ -95,7 +95,7 @@ def save(
 def _format_report(
     result: Result | ResultTable, models: Sequence[ModelSource], command: str
 ) -> str:
-    from spn.sgd.prediction.result import Prediction
+    from spn.sgd.prediction.report.result import Prediction
     from spn.viz.html import page
     from spn.viz.report import build_prediction_report, build_report
 

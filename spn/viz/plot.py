@@ -213,7 +213,7 @@ def _default_charts(table: ResultTable) -> tuple[Chart, ...]:
     workers. Other tables get their maps of the best model or else `table_charts`, followed by any
     distributions of staleness.
     """
-    from spn.sgd.prediction.result import Prediction
+    from spn.sgd.prediction.report.result import Prediction
     from spn.viz.prediction import list_charts
 
     if "bins" in table.details and table.rows:

@@ -18,10 +18,10 @@ from spn.core.result_table import Row
 from spn.sgd.job.profile import Profile
 from spn.sgd.model.configuration import Configuration
 from spn.sgd.planning.result import Recommendation, name_plan
-from spn.sgd.prediction.breakdown import can_unfold
-from spn.sgd.prediction.measured import Run
-from spn.sgd.prediction.memory_only import MemoryPrediction
-from spn.sgd.prediction.result import Prediction, convert_rate, find_cost, find_rate
+from spn.sgd.prediction.diagnosis.breakdown import can_unfold
+from spn.sgd.prediction.report.result import Prediction, convert_rate, find_cost, find_rate
+from spn.sgd.prediction.request.measured import Run
+from spn.sgd.prediction.solving.memory_only import MemoryPrediction
 from spn.simulation.timeline import record_activities, write_timeline
 from spn.traces.intervals import union
 from spn.viz.chart import Axis, Chart, Series

@@ -18,7 +18,7 @@ from spn.core.table import Align, Column, Table
 from spn.core.version import __version__
 from spn.routes.gradients.description import describe_gradients
 from spn.sgd.planning.result import Recommendation
-from spn.sgd.prediction.result import Prediction
+from spn.sgd.prediction.report.result import Prediction
 from spn.viz.chart import Chart
 from spn.viz.comparison import list_maps, list_staleness_charts
 from spn.viz.diagram.draw import Drawing, draw

@@ -42,7 +42,7 @@ PRINTED_BY = {
     "io": "export",
     "io/definitions": "compare",
     "sgd": "predict",
-    "sgd/prediction/frameworks": "",  # These are the flags of launchers.
+    "sgd/prediction/report/frameworks": "",  # These are the flags of launchers.
     "sgd/comparison": "compare",
     "simulation/estimators/notes": f"{SOLVING} simulate",
     "simulation/history": "simulate",

@@ -33,8 +33,8 @@ from spn.sgd.model.memory import Memory, estimate_memory
 from spn.sgd.model.scenario import TrainingPlan, read_values
 from spn.sgd.model.settings import Values
 from spn.sgd.model.terms import MAX_PASSES, RunLength, measure_length
-from spn.sgd.prediction.advice import find_bucket_size, list_other_buckets
-from spn.sgd.prediction.basis import Basis
+from spn.sgd.prediction.calibration.basis import Basis
+from spn.sgd.prediction.diagnosis.advice import find_bucket_size, list_other_buckets
 
 # These limits are judgements that keep the search short. A user can give any other value.
 MAX_STAGES = 32  # of a pipeline, unless the layers are given

@@ -20,9 +20,15 @@ from spn.core.immutable import immutable
 from spn.core.result import value_to_json
 from spn.core.result_table import Row
 from spn.core.table import Table
-from spn.sgd.prediction.frameworks import Launch
-from spn.sgd.prediction.measured import Run
-from spn.sgd.prediction.result import Prediction, convert_row, describe_run, find_cost, tabulate
+from spn.sgd.prediction.report.frameworks import Launch
+from spn.sgd.prediction.report.result import (
+    Prediction,
+    convert_row,
+    describe_run,
+    find_cost,
+    tabulate,
+)
+from spn.sgd.prediction.request.measured import Run
 
 SHOWN_PLANS = 7  # without --verbose: the chosen plan and three neighbours on each side
 # Plans that differ by less than this share count as equally good. It is a judgement, and small

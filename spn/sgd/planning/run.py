@@ -49,15 +49,21 @@ from spn.sgd.planning.candidates import Candidate, choose_mechanisms, list_candi
 from spn.sgd.planning.devices import assign_clusters
 from spn.sgd.planning.result import TOLERANCE, Goal, Recommendation, name_plan
 from spn.sgd.planning.search import Search
-from spn.sgd.prediction.advice import SMALL_DEVICE
-from spn.sgd.prediction.basis import Basis, fit_basis
-from spn.sgd.prediction.checks import check_effects, check_parameters, check_size, require_step_time
-from spn.sgd.prediction.explain import add_breakdowns
-from spn.sgd.prediction.frameworks import describe_launch
+from spn.sgd.prediction.calibration.basis import Basis, fit_basis
+from spn.sgd.prediction.diagnosis.advice import SMALL_DEVICE
+from spn.sgd.prediction.diagnosis.explain import add_breakdowns
 from spn.sgd.prediction.input_text import Assumption
-from spn.sgd.prediction.measured import Run, read_runs
-from spn.sgd.prediction.plans import choose_mechanism, resolve_workers
-from spn.sgd.prediction.request import (
+from spn.sgd.prediction.report.frameworks import describe_launch
+from spn.sgd.prediction.report.result import Prediction
+from spn.sgd.prediction.request.checks import (
+    check_effects,
+    check_parameters,
+    check_size,
+    require_step_time,
+)
+from spn.sgd.prediction.request.measured import Run, read_runs
+from spn.sgd.prediction.request.plans import choose_mechanism, resolve_workers
+from spn.sgd.prediction.request.read import (
     Mechanisms,
     Request,
     list_declared,
@@ -66,13 +72,12 @@ from spn.sgd.prediction.request import (
     split_options,
     with_unknowns,
 )
-from spn.sgd.prediction.result import Prediction
-from spn.sgd.prediction.solve import add_interval, predict_plans
+from spn.sgd.prediction.solving.solve import add_interval, predict_plans
 from spn.sgd.reading.sources import JobSources, Sources, list_sources, read_sources
 from spn.simulation.estimators.estimands import PRECISION
 
 if TYPE_CHECKING:
-    from spn.sgd.prediction.measured import Measured
+    from spn.sgd.prediction.request.measured import Measured
 
 # The default numbers of devices: 1, 2, 3, 4, 6, 8, 12 and so on. Both upper limits are judgements.
 ROUND_SIZES = sorted(n for k in range(15) for n in (2**k, 3 * 2**k) if n <= 16_384)

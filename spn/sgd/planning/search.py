@@ -27,7 +27,7 @@ from spn.sgd.model.memory import Memory, estimate_memory
 from spn.sgd.model.scenario import ROW, add_scaling_loss, parameter_values, simulate_configurations
 from spn.sgd.planning.candidates import Candidate, add_recomputation
 from spn.sgd.planning.result import TOLERANCE, Goal, Rank
-from spn.sgd.prediction.anchoring import follow_runs
+from spn.sgd.prediction.solving.anchoring import follow_runs
 
 # These limits are judgements that trade the accuracy of the front for time (docs/how-to/plan.md).
 SCREENING_PRECISION = 0.02

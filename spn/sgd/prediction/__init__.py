@@ -1,14 +1,13 @@
 """Prediction of throughput, with its intervals, assumptions and advice.
 
-``run`` is the entry point, and calls five stages:
+``run`` is the entry point. A request passes through the packages in this order:
 
-1. ``request`` reads the arguments. Without a step time, ``memory_only`` takes over.
-2. ``plans`` lists what to simulate, using ``checks`` and the ``measured`` runs.
-3. ``basis`` calibrates the inputs, using ``replay``, ``priors``, ``fitting`` and ``posterior``.
-4. ``solve`` simulates the plans. It adds ``intervals`` from a ``sensitivity`` analysis,
-   ``verdicts`` on memory, ``violations`` of properties, ``assumptions`` and ``caveats``.
-   ``validation`` compares the result with held-out runs.
-5. ``breakdown`` explains the step time, and adds ``advice`` in the terms of the ``frameworks``.
+- ``request`` reads the arguments and the measured runs, and lists the plans to simulate.
+- ``calibration`` fits the uncertain inputs to what was measured.
+- ``solving`` simulates the plans, and gives each an interval.
+- ``diagnosis`` finds where the time of a step goes, and which changes would shorten it.
+- ``report`` defines the result, which the last two fill in, and formats it.
 
-``result`` formats the prediction.
+Two modules are shared: ``intervals`` combines errors into a 90 % interval, and ``input_text`` words
+an input.
 """

@@ -1,19 +1,19 @@
 """Prediction of training throughput from a trace.
 
-:func:`predict` has five stages, each in a module of this package:
+:func:`predict` has five stages:
 
-=============  =============  ===================================================================
-stage          module         result
-=============  =============  ===================================================================
-1. read        ``request``    ``Inputs``: the traced job, the cluster and the given values
-2. configure   ``plans``      a checked ``TrainingPlan`` for each mechanism and number of workers
-3. calibrate   ``basis``      ``Basis``: the inputs, replayed and fitted to any measured runs
-4. solve       ``solve``      ``Prediction``: the throughput of each plan, with its interval
-5. explain     ``explain``    where the time of a step goes, and which changes would help
-=============  =============  ===================================================================
+============  =====================  ===============================================================
+stage         module                 result
+============  =====================  ===============================================================
+1. read       ``request.read``       ``Inputs``: the traced job, the cluster and the given values
+2. configure  ``request.plans``      a checked ``TrainingPlan`` for each mechanism and size
+3. calibrate  ``calibration.basis``  ``Basis``: the inputs, replayed and fitted to any measured runs
+4. solve      ``solving.solve``      ``Prediction``: the throughput of each plan, with its interval
+5. explain    ``diagnosis.explain``  where the time of a step goes, and which changes would help
+============  =====================  ===============================================================
 
-A request without any time of a step goes to ``memory_only`` after the first stage. ``spn.plan``
-uses the same stages, but searches for its plans.
+A request without any time of a step goes to ``solving.memory_only`` after the first stage.
+``spn.plan`` uses the same stages, but searches for its plans.
 """
 
 from __future__ import annotations
@@ -26,25 +26,25 @@ from spn.core import budget
 from spn.experiments.runner import Context
 from spn.sgd.caveat import make_caveat
 from spn.sgd.model.inputs import ClusterSource
-from spn.sgd.prediction.basis import fit_basis
-from spn.sgd.prediction.explain import explain_prediction
-from spn.sgd.prediction.measured import add_recordings
-from spn.sgd.prediction.memory_only import asks_only_memory, predict_memory
-from spn.sgd.prediction.plans import list_plans
-from spn.sgd.prediction.request import (
+from spn.sgd.prediction.calibration.basis import fit_basis
+from spn.sgd.prediction.diagnosis.explain import explain_prediction
+from spn.sgd.prediction.report.result import Prediction
+from spn.sgd.prediction.request.measured import add_recordings
+from spn.sgd.prediction.request.plans import list_plans
+from spn.sgd.prediction.request.read import (
     Mechanisms,
     parse_request,
     read_request,
     split_options,
     with_unknowns,
 )
-from spn.sgd.prediction.result import Prediction
-from spn.sgd.prediction.solve import add_bandwidths, predict_plans
-from spn.sgd.prediction.validation import add_validation, read_held_out
+from spn.sgd.prediction.solving.memory_only import asks_only_memory, predict_memory
+from spn.sgd.prediction.solving.solve import add_bandwidths, predict_plans
+from spn.sgd.prediction.solving.validation import add_validation, read_held_out
 from spn.sgd.reading.sources import JobSources, read_sources
 
 if TYPE_CHECKING:
-    from spn.sgd.prediction.measured import Measured
+    from spn.sgd.prediction.request.measured import Measured
 
 
 def predict(  # noqa: PLR0913 (one keyword for each option)

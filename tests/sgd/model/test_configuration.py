@@ -14,7 +14,7 @@ from spn.core.errors import DataError
 from spn.sgd.hardware.network import read_benchmark
 from spn.sgd.job.slow_steps import find_periodic_steps
 from spn.sgd.mechanism import find_mechanism
-from spn.sgd.prediction.measured import read_runs
+from spn.sgd.prediction.request.measured import read_runs
 from tests.sgd.inputs import export_job, read_values
 from tests.sgd.job.test_variation import write_trace
 from tests.sgd.synthetic import ELEMENTS, step_time, write_job
@@ -211,7 +211,7 @@ def test_deadline_during_the_explanation_keeps_the_prediction(monkeypatch):
         budget._deadline.set(0.0)
         budget.check()
 
-    monkeypatch.setattr(import_module("spn.sgd.prediction.explain"), "break_down", expire)
+    monkeypatch.setattr(import_module("spn.sgd.prediction.diagnosis.explain"), "break_down", expire)
     params = {"compute": 0.1, "size": 1, "spread": 0}
     table = spn.predict(workers=2, params=params, max_seconds=600, seed=1, n_jobs=1)
     assert table["step_time"][0] > 0.1 and "no time was left" in " ".join(table.warnings())

@@ -8,7 +8,7 @@ import pytest
 import spn
 from spn.sgd.hardware.network import read_benchmark
 from spn.sgd.mechanism import find_mechanism
-from spn.sgd.prediction.measured import read_runs
+from spn.sgd.prediction.request.measured import read_runs
 from spn.traces.fitting.files import fit_file
 from tests.sgd.synthetic import step_time, write_job
 from tests.tolerances import CALIBRATION_GUARD

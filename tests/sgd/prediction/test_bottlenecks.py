@@ -8,7 +8,7 @@ import pandas as pd
 import pytest
 
 import spn
-from spn.sgd.prediction import fitting
+from spn.sgd.prediction.calibration import fitting
 
 QUICK = {"n_jobs": 1, "explain": False}
 # ResNet-32 on P100 in CM-DARE (arXiv:2004.03072). Eight workers made 43.2 steps/s.

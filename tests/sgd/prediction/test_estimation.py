@@ -8,7 +8,7 @@ import pytest
 import spn
 from spn.sgd.job.variation import expected_wait, sample_steps
 from spn.sgd.mechanism import find_mechanism
-from spn.sgd.prediction.measured import read_runs
+from spn.sgd.prediction.request.measured import read_runs
 from tests.sgd.inputs import read_values
 
 ROOT = Path(__file__).parents[3]
