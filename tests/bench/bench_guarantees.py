@@ -1,4 +1,4 @@
-"""The cells of the table of guarantees that are decided for users' mechanisms, and their CPU time.
+"""The cells of the table of guarantees that are decided for the test mechanisms, and their CPU time.
 
 Usage: ``python -m tests.bench.bench_guarantees``"""
 

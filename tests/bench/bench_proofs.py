@@ -1,4 +1,4 @@
-"""CPU time for the guarantees of all mechanisms, and for the cases of users.
+"""CPU time for the guarantees of all mechanisms, and for the constructed cases.
 
 Usage: ``python -m tests.bench.bench_proofs``"""
 

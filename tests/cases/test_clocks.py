@@ -1,6 +1,6 @@
 """Timeouts, retries, watchdogs and replacement: what happens to a clock within one instant.
 
-Each model of tests/data/clocks states in an ``expect`` what its author means, from a closed form.
+Each model of tests/data/clocks states in an ``expect`` its intended value, from a closed form.
 Twice the 95 % half-width has a false-alarm probability of 1e-4 per simulated value.
 """
 

@@ -2,7 +2,7 @@
 
 A picture that a page's commands write is taken from those commands, so that the two agree.
 ``python -m tests.validation architectures`` draws papers.svg. The screenshots of the live page
-need Chromium. editor.png is taken by hand.
+need Chromium. editor.png is a screenshot that no script redraws.
 """
 
 import re

@@ -1,4 +1,4 @@
-"""Files of other tools, checked against values derived by hand."""
+"""Files of other tools, checked against values derived from their content."""
 
 import json
 import math

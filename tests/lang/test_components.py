@@ -1,4 +1,4 @@
-"""Components and replication expand to the same net as a hand-written model.
+"""Components and replication expand to the same net as a model that is written out.
 
 golden/components.txt holds the diagnostics for golden/components.spn. Regenerate it with ``python
 -m tests.lang.test_components`` and review the diff.

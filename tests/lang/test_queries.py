@@ -219,7 +219,7 @@ def test_a_variant_is_the_model_with_other_values(tmp_path: Path) -> None:
         model.definition.rebuild({"k": Fraction(50)})
 
 
-def test_a_net_built_by_hand_has_no_variants() -> None:
+def test_a_net_built_in_python_has_no_variants() -> None:
     assert Model(name="m", net=parse(NET).net).definition is None
 
 

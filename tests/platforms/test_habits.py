@@ -1,4 +1,4 @@
-"""What users of Windows do. .ci/windows runs these tests on another drive than the installation."""
+"""Everyday use on Windows. .ci/windows runs these tests on another drive than the installation."""
 
 import codecs
 import io

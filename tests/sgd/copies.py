@@ -1,4 +1,4 @@
-"""Users' files with the content of a bundled mechanism, and the jobs on which they are compared."""
+"""Files with the content of a bundled mechanism, and the jobs on which they are compared."""
 
 import json
 import re

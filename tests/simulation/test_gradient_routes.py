@@ -95,7 +95,7 @@ def test_limits_of_a_server_that_rejects(rejection):
         ("preempted.spn", {}, {"mean": 4.69, "tail": 22}),
     ],
 )
-def test_users_mechanisms(file, params, values):
+def test_mechanisms_outside_the_library(file, params, values):
     text = f'import "{file}" {STATISTICS} measure tail = quantile(0.99, staleness)'
     result = simulate(spn.parse(text, base=DATA / "mechanisms", **params), precision=0.003)
     assert {name: result[name] for name in values} == pytest.approx(values, rel=0.04)

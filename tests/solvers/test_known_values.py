@@ -1,6 +1,4 @@
-"""Exact steady states against closed forms and hand-solved chains, each given in full in the
-test.
-"""
+"""Exact steady states against closed forms and small chains, each derived in full in its test."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Verdicts on timed nets. The expected values follow from the delays by hand."""
+"""Verdicts on timed nets. The expected values are derived from the delays."""
 
 from __future__ import annotations
 

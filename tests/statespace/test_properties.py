@@ -1,4 +1,4 @@
-"""Claims about reachable markings: textbook nets, hand-made counterexamples, and brute force on
+"""Claims about reachable markings: textbook nets, constructed counterexamples, and brute force on
 small random nets.
 """
 

@@ -1,4 +1,4 @@
-"""Users' mechanisms, through the command. The README beside the cases defines their keys."""
+"""Mechanisms outside the library, through the command. The README beside the cases defines their keys."""
 
 import json
 import os

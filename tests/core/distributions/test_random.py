@@ -17,7 +17,7 @@ from spn.kernels.ziggurat import EXPONENTIAL_LAYERS, NORMAL_LAYERS
 ALARM = 1e-6
 
 
-def test_xoshiro_by_hand() -> None:
+def test_xoshiro_follows_its_definition() -> None:
     """From the definition, with the state 1, 2, 3, 4: rotl(s0 + s3, 23) + s0, and after the linear
     step (7, 0, 262146, 6 * 2^45).
     """

@@ -1,4 +1,4 @@
-"""Phase-type expansion against closed forms, and against chains written by hand over the phases of
+"""Phase-type expansion against closed forms, and against chains constructed over the phases of
 every clock.
 """
 

@@ -1,4 +1,4 @@
-"""Enabling, firing, choice and link rates against values worked out by hand from the semantics."""
+"""Enabling, firing, choice and link rates against values derived from the semantics."""
 
 from __future__ import annotations
 

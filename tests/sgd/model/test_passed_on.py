@@ -66,7 +66,7 @@ def test_fit_in_a_model_keeps_the_sample_size(table: str, freeze: bool) -> None:
     assert [extrapolates(spn.load(path, workers=n)) for n in (10, 11)] == [False, True]
 
 
-def test_hand_written_value_without_effect(tmp_path: Path) -> None:
+def test_value_of_a_parameter_file_without_effect(tmp_path: Path) -> None:
     (path := tmp_path / "p.spn").write_text("param compute : time = 1 s\ndist step = det(0.1 s)")
     model = check_overrides(spn.load("intro/ring.spn", params=read_settings(path)))
     assert ["compute has no effect" in w.message for w in model.warnings] == [True]

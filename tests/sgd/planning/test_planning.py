@@ -1,4 +1,4 @@
-"""Runs, memory, advice and the search for a plan, against values worked out by hand."""
+"""Runs, memory, advice and the search for a plan, against derived values."""
 
 import json
 import math

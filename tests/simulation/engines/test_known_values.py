@@ -1,4 +1,4 @@
-"""Closed forms and hand-computed trajectories, by the kernel and where cheap by the reference too.
+"""Closed forms and derived trajectories, by the kernel and where cheap by the reference too.
 
 Every statistical test has a fixed seed and asks that the true value lies in a 99.99 % interval: a
 correct simulator fails a freshly seeded one with probability 1e-4.

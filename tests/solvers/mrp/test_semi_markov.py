@@ -37,9 +37,7 @@ def values(result) -> dict[str, float]:
 
 @pytest.mark.as_written
 def test_two_uniform_clocks() -> None:
-    """U(0, 2) against U(1, 4): the second is first with probability 1/12; E[min] = 35/36 by
-    hand.
-    """
+    """U(0, 2) against U(1, 4): the second is first with probability 1/12, and E[min] = 35/36."""
     result = solve(parse(RACE.format("uniform(0, 2)", "uniform(1, 4)", "exp(rate = 1)")))
     mean = 35 / 36
     assert result.method == "mrp"

@@ -18,7 +18,7 @@ from tests.datasets import DATA
 from tests.models.shipped import COMPLETE
 from tests.viz.cluster import cluster
 
-USERS = sorted((DATA / "mechanisms").glob("*.spn"))
+CUSTOM = sorted((DATA / "mechanisms").glob("*.spn"))
 RING = """
 param n : count = 5
 place idle[i in 1..n] = 1, free[i in 1..n] = 1, eating[i in 1..n]
@@ -98,7 +98,7 @@ def list_arcs(diagram):
 
 
 @pytest.mark.parametrize(
-    "path", COMPLETE + USERS, ids=lambda path: f"{path.parent.name}/{path.stem}"
+    "path", COMPLETE + CUSTOM, ids=lambda path: f"{path.parent.name}/{path.stem}"
 )
 def test_the_overview_of_every_bundled_model_is_true(path):
     model = spn.load(path)
@@ -129,7 +129,7 @@ def test_the_check_notices_each_missing_arc_and_condition():
 def test_the_diagrams_are_legible_on_a_page():
     """Nothing overlaps, and in nine of ten, names of 10 points keep 7 on 17 by 22 cm."""
     fits = []
-    for path in COMPLETE + USERS:
+    for path in COMPLETE + CUSTOM:
         scene = spn.draw(path).scene
         assert find_overlaps(scene) == [], path
         ends = [arc.items[0].points[-1] for arc in scene.layers[1].items]

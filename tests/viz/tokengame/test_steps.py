@@ -93,7 +93,7 @@ def test_game_resumes_from_any_step() -> None:
 
 
 def test_running_estimates() -> None:
-    """Two seconds there and one second back, by hand."""
+    """Two seconds there and one second back, derived from the delays."""
     text = "place a = 1\nplace b\ntimed go : a -> b ~ det(2 s)\ntimed back : b -> a ~ det(1 s)\n"
     game = Game(
         View(
