@@ -58,6 +58,13 @@ WAITS = erlang_c(10, 8.5)
 DECAY = 0.9 * math.exp(-0.1 * 5)
 # the model, the true value or None for that of an exact method, and the precision
 LIGHT = {
+    "distant bottleneck": (
+        """place q[i in 1..8]  timed a : -> q[1] ~ exp(rate = 0.85)
+        for i in 1..7 { timed s[i] : q[i] -> q[i + 1] ~ exp(mean = 0.4) servers 1 }
+        timed leave : q[8] -> ~ exp(mean = 1) servers 1  measure x = sum(E(#q[i]) for i in 1..8)""",
+        7 * 0.34 / 0.66 + 0.85 / 0.15,  # by Jackson's theorem
+        0.02,
+    ),
     "first look": (
         f"{POISSON.format(0.5)} timed s : q -> ~ exp(mean = 1) servers 1 {LENGTH}",
         1,

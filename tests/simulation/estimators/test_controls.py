@@ -11,6 +11,7 @@ from scipy.integrate import quad
 import spn
 from spn.simulation.control import Control
 from spn.simulation.estimators import diagnosis
+from spn.simulation.estimators.controls.bottlenecks import find_bottlenecks
 from spn.simulation.estimators.controls.hazards import tabulate_hazard
 from spn.simulation.estimators.controls.plan import MAX_CONTROLS, plan_controls
 from spn.simulation.estimators.controls.regression import subtract_noise
@@ -194,6 +195,37 @@ def test_large_net_shares_the_controls_of_its_replicas():
     result = spn.simulate(model, seed=1, precision=0.003)
     assert abs(result["x"] - 60 * (0.7 + 0.49 * 4 / 3 / 0.6)) <= 2 * result.measures["x"].error
     assert get_gain(result) > 3
+
+
+LINE = """place q[i in 1..9]  timed arrive : -> q[1] ~ exp(rate = 0.9)
+    for i in 1..8 {{ timed serve[i] : q[i] -> q[i + 1] ~ exp(mean = {}) servers 1 }}
+    timed leave : q[9] -> ~ exp(mean = {}) servers 1  measure x = {}"""
+STOCK = "sum(E(#q[i]) for i in 1..9)"
+
+
+@pytest.mark.parametrize(
+    ("means", "measure", "expected"),
+    [
+        (("0.5", 1), STOCK, {"q[9]"}),
+        (("if(i == 2, 1, 0.5)", 1), STOCK, {"q[2]", "q[9]"}),
+        (("1", 1), STOCK, set()),
+        (("0.5", 0.5), STOCK, set()),
+        (("1", 1), "E(#q[4])", {"q[4]"}),
+    ],
+    ids=["one", "two", "all busy", "none busy", "measured"],
+)
+def test_bottlenecks_of_a_line(means, measure, expected):
+    model = parse(LINE.format(*means, measure))
+    compiled = create_simulator(model, is_controlled=False).compiled
+    queues = [f"q[{i}]" for i in range(1, 10)]
+    assert set(find_bottlenecks(compiled, model.measures, queues)) == expected
+
+
+def test_distant_bottleneck_is_a_weight_of_the_arrivals():
+    """By Jackson's theorem, the stations are independent M/M/1 queues."""
+    result = spn.simulate(parse(LINE.format(0.3, 1, STOCK)), seed=1, precision=0.02)
+    assert abs(result["x"] - (8 * 0.27 / 0.73 + 9)) <= 2 * result.measures["x"].error
+    assert get_gain(result) > 8
 
 
 @pytest.mark.parametrize("options", [{}, {"horizon": 200}], ids=["long runs", "replications"])

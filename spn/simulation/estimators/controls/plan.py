@@ -6,7 +6,7 @@ import math
 from collections import deque
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from itertools import islice
+from itertools import chain, islice
 
 import numpy as np
 
@@ -36,12 +36,14 @@ from spn.core.measure import (
 )
 from spn.core.net.joint import column_uses
 from spn.core.net.model import (
+    INPUT,
     OUTPUT,
     Immediate,
     Memory,
     Net,
     Timed,
     Transition,
+    find_arc_places,
     find_capacities,
     index_timed_transitions,
     transition_index,
@@ -49,6 +51,7 @@ from spn.core.net.model import (
 from spn.core.net.names import get_array
 from spn.core.net.timers import find_timers
 from spn.simulation.engines.direct import find_clock_rate
+from spn.simulation.estimators.controls.bottlenecks import find_bottlenecks
 from spn.simulation.estimators.controls.hazards import tabulate_hazard
 from spn.simulation.estimators.controls.triggers import (
     find_empty_places,
@@ -65,6 +68,8 @@ KNOTS = (9, 27, 3)  # tokens at which the weight of a tail may bend, the most us
 MIN_QUEUE = 3  # tokens that a place must be able to hold to serve as a weight
 MAX_EVENTS = 4  # With more measured events than this, they are the bins of a distribution.
 MAX_SEARCHED = 400  # transitions of a net in which queues and events are looked for
+MIN_FOCUSED = 7  # queues of a net from which only its bottlenecks serve as weights
+MAX_FOCUSED = 16  # transitions that get these weights
 MAX_VISITS = 40  # places that the search for the queues near a transition visits
 
 # Controls are sorted by these ranks, since a small sample uses only the first.
@@ -80,10 +85,15 @@ def plan_controls(compiled: CompiledNet, measures: Sequence[Measure]) -> Control
     sources = dict(_list_timed_sources(compiled))
     for branches in choices:
         sources |= {i: Source(count=1 / probability) for i, probability in branches.items()}
+    is_searched = len(net.transitions) <= MAX_SEARCHED
+    queues = _find_queues(net, sources, MAX_WEIGHTS) if is_searched else {}
+    focused = _focus_on_bottlenecks(compiled, measures, queues)
     # Replicas share their controls if they cannot each have their own and one queue.
     is_pooled = 3 * len(sources) > MAX_CONTROLS
     names = {i: net.transitions[i].name for i in sources}
-    keys: dict[int, Hashable] = {i: get_array(x) if is_pooled else x for i, x in names.items()}
+    keys: dict[int, Hashable] = {
+        i: get_array(x) if is_pooled and i not in focused else x for i, x in names.items()
+    }
     for branches in choices:  # A total may only add up branches that have the same rivals.
         rivals = tuple(keys[i] for i in branches)
         keys |= {i: (keys[i], rivals) for i in branches}
@@ -91,11 +101,9 @@ def plan_controls(compiled: CompiledNet, measures: Sequence[Measure]) -> Control
     if not 0 < n_keys <= MAX_CONTROLS:
         return None
 
-    weights: Mapping[int, Sequence[Node]] = {}
-    triggers: Mapping[int, Node] = {}
-    if len(net.transitions) <= MAX_SEARCHED:
-        triggers = _find_triggers(net, measures, sources, choices)
-        weights = _choose_weights(net, measures, sources, triggers, MAX_CONTROLS // n_keys - 1)
+    triggers = _find_triggers(net, measures, sources, choices) if is_searched else {}
+    most = (MAX_CONTROLS - n_keys) // (len(focused) or n_keys)
+    weights = _choose_weights(net, measures, focused or queues, triggers, most)
     slots: dict[Slot, int] = {}
 
     def locate(rank: int, key: Hashable) -> int:
@@ -129,18 +137,41 @@ def plan_controls(compiled: CompiledNet, measures: Sequence[Measure]) -> Control
     return Controls(sources, matrix[:, columns]) if columns else None
 
 
+def _focus_on_bottlenecks(
+    compiled: CompiledNet, measures: Sequence[Measure], nearest: Mapping[int, list[Node]]
+) -> dict[int, list[Node]]:
+    """Return the sources that decide the load of a few bottlenecks, with the queues for their weights.
+
+    These are the servers of the bottlenecks, and all arrivals and choices, however far away they are.
+    The result is empty if the net has few queues, or no such bottlenecks.
+    """
+    net = compiled.net
+    queues = list(dict.fromkeys(p for x in chain(*nearest.values()) for p in places_of(x)))
+    if len(queues) < MIN_FOCUSED:
+        return {}
+    bottlenecks: list[Node] = [Tokens(p) for p in find_bottlenecks(compiled, measures, queues)]
+    focused = {}
+    for i, own in nearest.items() if bottlenecks else ():
+        t = net.transitions[i]
+        if isinstance(t, Immediate) or not find_arc_places(t, INPUT):
+            focused[i] = bottlenecks
+        elif own and own[0] in bottlenecks:
+            focused[i] = list(dict.fromkeys([own[0], *bottlenecks]))
+    return focused if len(focused) <= MAX_FOCUSED else {}
+
+
 def _choose_weights(
     net: Net,
     measures: Sequence[Measure],
-    sources: Mapping[int, Source],
+    nearest: Mapping[int, list[Node]],
     triggers: Mapping[int, Node],
     most: int,
 ) -> dict[int, list[Node]]:
-    """Return at most so many weights for each source."""
+    """Return at most so many weights for each source, from the queues that are `nearest` to it."""
     approaches = list_approaches(net, triggers.values())
     has_tail = any(map(_is_tail, list_atoms(measures)))
     weights = {}
-    for i, queues in _find_queues(net, sources, MAX_WEIGHTS).items():
+    for i, queues in nearest.items():
         own = queues
         if approaches and any(places_of(x) <= places_of(approaches[0]) for x in queues):
             own = [*queues[:1], *approaches, *queues[1:]][: max(MAX_WEIGHTS, 1 + len(approaches))]
