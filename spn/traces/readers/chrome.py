@@ -11,29 +11,26 @@ References: "Trace Event Format", Google; https://github.com/pytorch/kineto.
 from __future__ import annotations
 
 import math
-import re
 from array import array
-from collections import Counter
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Any, Final
 
 import numpy as np
 
-from spn.core.arrays import Flags, Ints
+from spn.core.arrays import Ints
 from spn.traces import classify
 from spn.traces.classify import CALLS, DEVICE_COPIES, MAX_INTEGER, STEP_MARK, TIMELINE
 from spn.traces.flows import count_partial_overlaps, dependencies_of_flows
 from spn.traces.intervals import covers, union
+from spn.traces.launches import MAX_MISSING_FRACTION, describe_collectives, launches_of, look_up
 from spn.traces.ranks import find_ranks
+from spn.traces.readers.pytorch import LAYER_OPERATORS, STORE_OPERATORS, Tensors, trim_closures
 from spn.traces.records import (
     INCOMPLETE,
-    INPUT_GRADIENTS,
     NEGATIVE_DURATION,
-    NO_TIME,
     OVERLAPPING_MARKS,
-    Collective,
     JsonObject,
     Kind,
     Layer,
@@ -54,48 +51,13 @@ from spn.traces.table import (
 
 MAX_TIME_US: Final = 2.0**52  # about 140 years
 MAX_PRECISE_US: Final = 2.0**43  # larger doubles cannot resolve nanoseconds
-# A trace is reported as incomplete if more of its events or launches are missing.
 _OVERLAPPING_STEPS: Final = 3  # whose records can be mixed on one thread
-MAX_MISSING_FRACTION: Final = 0.5
 ASYNC: Final = "async"  # pseudo-thread for asynchronous events, which may overlap
 NESTING_SLACK_NS: Final = 1000  # ends may disagree by a microsecond of rounding
 
 
 # Actions that determine how an event's arguments are processed.
 _SKIP, _PLAIN, _INDEX, _CALL, _DEVICE, _SIZED, _MARK, _NODE, _LAYER, _STORE = range(10)
-_STORES: Final = ("aten::detach", "aten::add_")  # keep a gradient, or add it to an earlier one
-# The number of activations that precede the weights among the inputs of an operator; None for all.
-_LAYERS: Final = {
-    **{
-        f"aten::{name}": 1
-        for name in (
-            "linear",
-            "convolution",
-            "layer_norm",
-            "lstm",
-            "gru",
-            "rnn_tanh",
-            "rnn_relu",
-            "mkldnn_rnn_layer",
-        )
-    },
-    "aten::embedding": 0,
-    "aten::embedding_bag": 0,
-    # These update parameters in optimizers.
-    **{
-        f"aten::{name}_": 0
-        for name in ("addcdiv", "_foreach_add", "_foreach_addcdiv", "_fused_adam", "_fused_adamw")
-    },
-    "CheckpointFunction": None,
-}
-# The position of the weight among the inputs of the operators that hold most parameters.
-_WEIGHTS: Final = {
-    "aten::linear": 1,
-    "aten::addmm": 2,
-    "aten::convolution": 1,
-    "aten::embedding": 0,
-}
-_BACKWARD: Final = re.compile(r"^autograd::engine|ddp\.reducer::")
 _FLOWS: Final = {"s": 0, "t": 1, "f": 2}
 _ASYNC: Final = {"b": 1, "S": 1, "e": -1, "F": -1}
 
@@ -126,15 +88,7 @@ class Events:
     # entry -> names of the operations it waited for
     inputs: dict[int, tuple[str, ...]] = field(default_factory=dict)
     signatures: set[str] = field(default_factory=set)  # evidence of which profiler wrote the file
-    # Tensor shapes as text: of each gradient by entry, and of the inputs of layers.
-    gradient_shapes: dict[int, str] = field(default_factory=dict)
-    # The entry, start and end of the latest gradient, and the end of the operator that stores it.
-    gradient: tuple[int, int, int] = (-1, 0, 0)
-    stored_ns: int = 0
-    shard_sizes: dict[int, int] = field(default_factory=dict)  # entry of a gradient -> local bytes
-    activation_shapes: set[str] = field(default_factory=set)
-    weight_shapes: set[str] = field(default_factory=set)
-    weights: dict[int, tuple[str, int]] = field(default_factory=dict)  # entry -> shape, bytes
+    tensors: Tensors = field(default_factory=Tensors)
     entry: int = -1
     events: int = 0
     coarsest: float = 0.0  # latest start with a fractional part, in microseconds
@@ -219,10 +173,10 @@ class Events:
                 self._count_index(arguments)
         elif action == _LAYER:
             self._count_index(arguments)
-            self._add_layer(event["name"], arguments)
+            self.tensors.add_layer(self.entry, event["name"], arguments)
         elif action == _STORE:
             self._count_index(arguments)
-            self._add_store(arguments, start_ns, start_ns + duration_ns)
+            self.tensors.add_store(arguments, start_ns, start_ns + duration_ns)
         elif action == _NODE:
             label, size = self._node(event, arguments, label)
         else:
@@ -239,9 +193,9 @@ class Events:
                 group = classify.group_size(arguments)
                 self._count_index(arguments)
                 if event.get("name") == classify.GRADIENT:
-                    self.gradient_shapes[self.entry] = "".join(_shapes(arguments)[:1])
-                    self.gradient = self.entry, start_ns, start_ns + duration_ns
-                    self.stored_ns = 0
+                    self.tensors.add_gradient(
+                        self.entry, arguments, start_ns, start_ns + duration_ns
+                    )
                 if (step := arguments.get("step")).__class__ is int and 0 <= step < MAX_INTEGER:
                     self.step_numbers.extend((self.entry, step))
             elif action == _DEVICE and ("bytes" in arguments or "dtype" in arguments):
@@ -253,27 +207,6 @@ class Events:
             if "Process Group Name" in arguments:
                 self.table.communicators[self.entry] = str(arguments["Process Group Name"])
         self.table.add(label, thread, start_ns, duration_ns, size, group, key, self.entry)
-
-    def _add_store(self, arguments: JsonObject, start_ns: int, end_ns: int) -> None:
-        """Note the size of a DTensor's shard, for which its operator is called again within itself."""
-        entry, first, last = self.gradient
-        if not first <= start_ns < last:
-            return
-        if not self.stored_ns:
-            self.stored_ns = end_ns
-        elif end_ns <= self.stored_ns and (size := _size_input(arguments, 0)) >= 0:
-            self.shard_sizes[entry] = size
-
-    def _add_layer(self, name: str, arguments: JsonObject) -> None:
-        """Note the shapes of an operator's activations and weights."""
-        shapes = _shapes(arguments)
-        if name in _LAYERS:
-            count = _LAYERS[name]
-            self.activation_shapes.update(shapes[:count])
-            self.weight_shapes.update(() if count is None else shapes[count:])
-        index = _WEIGHTS.get(name, len(shapes))
-        if index < len(shapes) and isinstance(arguments.get("Input type"), list):
-            self.weights[self.entry] = shapes[index], _size_input(arguments, index)
 
     def _node(self, event: JsonObject, arguments: JsonObject, label: int) -> tuple[int, int]:
         """Label a TensorFlow operation, whose name and inputs are in the arguments."""
@@ -326,9 +259,9 @@ class Events:
             return label, _CALL
         if layer is Layer.RANGE or kind is Kind.COMMUNICATION or name == classify.GRADIENT:
             return label, _SIZED
-        if name in _LAYERS or name in _WEIGHTS:
+        if name in LAYER_OPERATORS:
             return label, _LAYER
-        if name in _STORES:
+        if name in STORE_OPERATORS:
             return label, _STORE
         return label, _INDEX if lower in ("cpu_op", "operator", "cpu_instant_event") else _PLAIN
 
@@ -547,98 +480,16 @@ class Events:
             self.table.problem("begin without an end", texts[row[4]])
 
 
-def _shapes(arguments: JsonObject) -> list[str]:
-    shapes = arguments.get("Input Dims")
-    # A list of tensors is recorded as a list of shapes.
-    return re.findall(r"\[[\d, ]+\]", str(shapes)) if isinstance(shapes, list) else []
-
-
-def _size_input(arguments: JsonObject, index: int) -> int:
-    """Return the bytes of one input of an operator, or -1 if they are unknown."""
-    lists = {key: arguments.get(key) for key in ("Input Dims", "Input type")}
-    return classify.size({k: x[index : index + 1] for k, x in lists.items() if isinstance(x, list)})
-
-
-def _clear_activation_gradients(events: Events, columns: Columns) -> None:
-    """Give no size to gradients of inputs, as in reentrant checkpoints: they are never sent."""
-    shapes = events.activation_shapes - events.weight_shapes
-    entries = [entry for entry, shape in events.gradient_shapes.items() if shape in shapes]
-    inputs = np.isin(columns.entry, entries)
-    total = columns.bytes[np.isin(columns.entry, list(events.gradient_shapes))].sum()
-    has_checkpoints = "CheckpointFunction" in events.table.names
-    if not has_checkpoints and (cleared := columns.bytes[inputs].sum()) > max(0, total) / 100:
-        example = f"{cleared / total:.0%} of all bytes; if they are parameters, set -p size=BYTES"
-        events.table.problem(INPUT_GRADIENTS, example)
-    columns.bytes[inputs] = 0
-
-
-def _select_backward(table: Table, columns: Columns) -> Flags:
-    """Mark the records of the backward pass."""
-    is_backward = [bool(_BACKWARD.search(name)) for name in table.names]
-    return np.asarray(np.array(is_backward, dtype=bool)[columns.label])
-
-
-def _weigh_frozen_parameters(events: Events, columns: Columns) -> float:
-    """Estimate the bytes of the weights that get no gradient, relative to those that do."""
-    end = columns.end_ns
-    backward = _select_backward(events.table, columns)
-    uses = np.flatnonzero(np.isin(columns.entry, list(events.weights)))
-    # Autocast nests an operator in itself, and checkpoints repeat it in the backward pass.
-    uses = uses[np.diff(np.maximum.accumulate(end[uses]), prepend=0) > 0]
-    uses = uses[~covers(union(columns.start_ns[backward], end[backward]), columns.start_ns[uses])]
-    # The maximum over the operators counts an embedding once if the output layer shares it.
-    counts = Counter[tuple[str, int]]()
-    for label in np.unique(columns.label[uses]):
-        entries = columns.entry[uses[columns.label[uses] == label]]
-        counts |= Counter(events.weights[entry] for entry in entries.tolist())
-    gradients = Counter(events.gradient_shapes.values())
-    is_trained = [shape in gradients for shape, _ in counts]
-    trained = columns.bytes[np.isin(columns.entry, list(events.gradient_shapes))].sum()
-    # If all shapes are trained, further uses are of shared weights. If none is, they are flattened.
-    if all(is_trained) or not any(is_trained) or trained <= 0:
-        return 0.0
-    frozen = sum(size * max(0, n - gradients[shape]) for (shape, size), n in counts.items())
-    return float(frozen / trained)
-
-
-def _trim_closures(table: Table, columns: Columns) -> Columns:
-    """Start each ``optimizer.step(closure)`` after the backward pass and exchange that it contains."""
-    names = table.names
-    kind, layer = (by_label(table, columns, field) for field in (1, 2))
-    is_gradient = np.array([name == classify.GRADIENT for name in names], dtype=bool)[columns.label]
-    updates = np.flatnonzero((kind == Kind.UPDATE) & (layer != Layer.DEVICE))
-    start = columns.start_ns
-    end = columns.end_ns
-    first, last = np.searchsorted(start[is_gradient], [start[updates], end[updates]])
-    if not len(closures := updates[first < last]):
-        return columns
-    in_pass = _select_backward(table, columns)
-    in_pass |= (
-        (kind == Kind.COMMUNICATION)
-        & (layer != Layer.DEVICE)
-        & np.isin(by_label(table, columns, 3), (Collective.ALL_REDUCE, Collective.REDUCE_SCATTER))
-    )
-    for i in closures.tolist():
-        inside = (in_pass | is_gradient) & (start >= start[i]) & (end < end[i])
-        start[i] = end[inside].max(initial=start[i])
-    # The recording can end in the forward pass of a last closure.
-    calls = updates[columns.label[updates] == columns.label[closures[-1]]]
-    order = np.argsort(start, kind="stable")
-    if len(calls) > 1 and calls[-2] == closures[-1] and start[is_gradient].max() < end[calls[-2]]:
-        order = order[order != calls[-1]]
-    return replace(columns, duration_ns=end - start).select(order)
-
-
 def trace(events: Events, about: JsonObject, path: str, sha256: str) -> Trace:
     """Build a trace from the accumulated events."""
     events.close()
     table = events.table
     if not events.events:
         table.problem("trace without any events", path)
-    columns = _trim_closures(table, table.columns())
+    columns = trim_closures(table, table.columns())
     format_ = _detect_profiler(events, about)
     _rename_threads(events)
-    _clear_activation_gradients(events, columns)
+    events.tensors.clear_activation_gradients(table, columns)
     layer = by_label(table, columns, 2)
     pairs = to_rows(events.launches, 2)
     events.launches = array("q")
@@ -653,10 +504,9 @@ def trace(events: Events, about: JsonObject, path: str, sha256: str) -> Trace:
     if format_ == "Chrome trace":
         rank, positions = find_ranks(table, columns)
         metadata |= {"positions": positions} if positions else {}
-    if ratio := _weigh_frozen_parameters(events, columns):
+    if ratio := events.tensors.weigh_frozen_parameters(table, columns):
         metadata["frozen_ratio"] = ratio
-    is_shard = np.isin(columns.entry, list(events.shard_sizes)) & (columns.bytes > 0)
-    columns.bytes[is_shard] = [events.shard_sizes[entry] for entry in columns.entry[is_shard]]
+    events.tensors.resize_shards(columns)
     if format_ == "TensorFlow timeline" and not events.marks:
         marks = _tensorflow_marks(table, columns)
         step = step_of(launched, marks)
@@ -724,96 +574,12 @@ def _rename_threads(events: Events) -> None:
     events.table.threads = renamed
 
 
-def launches_of(columns: Columns, layer: Ints, pairs: Ints, table: Table) -> tuple[Ints, Ints]:
-    """Return each record's launch time and the (device record, launching call) pairs.
-
-    ``pairs`` holds (correlation ID, call start). Records without a launch keep their own start,
-    unless they were launched before the recording began.
-    """
-    launched = columns.start_ns.copy()
-    device = np.flatnonzero(layer == Layer.DEVICE)
-    if len(device):
-        matched, index = _lookup(columns.key[device], pairs[:, 0])
-        launched[device[matched]] = pairs[index, 1]
-        missing = len(device) - int(matched.sum())
-        if missing > MAX_MISSING_FRACTION * len(device):
-            table.problem(
-                INCOMPLETE,
-                f"{missing} of {len(device)} device records have no launch",
-            )
-        elif missing:
-            before = columns.start_ns[device] < columns.start_ns[device[matched]].min()
-            before |= (columns.key[device] >= 0) & (columns.key[device] < pairs[:, 0].min())
-            if len(early := device[before & ~matched]):
-                launched[early] = NO_TIME
-                table.problem(
-                    "kernel launched before the recording, left out of the steps", "", len(early)
-                )
-    calls = np.flatnonzero((layer == Layer.HOST) & (columns.key >= 0))
-    if not len(device) or not len(calls):
-        return launched, NO_DEPENDENCIES
-    matched, index = _lookup(columns.key[device], columns.key[calls])
-    return launched, np.stack([device[matched], calls[index]], axis=1).astype(np.int64)
-
-
-def _lookup(queries: Ints, keys: Ints) -> tuple[Ints, Ints]:
-    """Return a mask of the queries present in ``keys`` and their last positions there."""
-    if not len(keys):
-        return np.zeros(len(queries), dtype=bool), np.zeros(0, dtype=np.int64)
-    order = np.argsort(keys, kind="stable")
-    at = np.searchsorted(keys[order], queries, side="right") - 1
-    matched = (at >= 0) & (keys[order][at] == queries) & (queries >= 0)
-    return matched, order[at[matched]]
-
-
-def describe_collectives(columns: Columns, table: Table, layer: Ints, launches: Ints) -> None:
-    """Copy pattern, size and group from host ranges to the collective kernels they launch.
-
-    Before PyTorch 2.3 only the range (``nccl:all_reduce``) records these, and a kernel named
-    Generic or SendRecv can be any collective.
-    """
-    labels = list(table.labels)
-    kind, pattern = (by_label(table, columns, field) for field in (1, 3))
-    ranges = np.flatnonzero((layer != Layer.DEVICE) & (pattern != Collective.NONE))
-    kernels = launches[:, 0]
-    unsized = launches[(kind[kernels] == Kind.COMMUNICATION) & (columns.bytes[kernels] < 0)]
-    end = columns.end_ns
-    for thread in np.unique(columns.thread[unsized[:, 1]]).tolist():
-        candidates = ranges[columns.thread[ranges] == thread]
-        pairs = unsized[columns.thread[unsized[:, 1]] == thread]
-        latest = (
-            np.searchsorted(
-                columns.start_ns[candidates], columns.start_ns[pairs[:, 1]], side="right"
-            )
-            - 1
-        )
-        for (kernel, call), source in zip(
-            pairs[latest >= 0], candidates[latest[latest >= 0]], strict=True
-        ):
-            # Batched sends and receives are launched together, after their ranges have ended.
-            batched = pattern[kernel] == Collective.ALL_TO_ALL and pattern[source] in (
-                Collective.SEND,
-                Collective.RECV,
-            )
-            # So are the calls between ncclGroupStart and ncclGroupEnd.
-            batched |= (
-                pattern[kernel] == pattern[source] and columns.entry[source] in table.communicators
-            )
-            if columns.start_ns[call] < end[source] or batched:
-                columns.bytes[kernel] = columns.bytes[source]
-                columns.group[kernel] = max(columns.group[kernel], columns.group[source])
-                if group := table.communicators.get(int(columns.entry[source])):
-                    table.communicators[int(columns.entry[kernel])] = group
-                name, kind, level = labels[columns.label[kernel]][:3]
-                columns.label[kernel] = table.label(name, kind, level, Collective(pattern[source]))
-
-
 def _marks_from_arguments(step_numbers: Ints, columns: Columns, rank: Ints) -> tuple[Marks, Ints]:
     """Derive step marks and record membership from (entry, step number) pairs.
 
     A step extends from the first start to the last end of its records.
     """
-    matched, at = _lookup(columns.entry.astype(np.int64), step_numbers[:, 0])
+    matched, at = look_up(columns.entry.astype(np.int64), step_numbers[:, 0])
     own = step_numbers[at, 1]
     threads = columns.thread[matched]
     epochs = np.zeros_like(own)

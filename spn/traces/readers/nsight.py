@@ -24,7 +24,7 @@ from spn.core.shell import join_command
 from spn.traces import classify
 from spn.traces.errors import make_content_error, make_damage_error
 from spn.traces.files import SQLITE, Options, Source, digest_of
-from spn.traces.readers.chrome import describe_collectives, launches_of
+from spn.traces.launches import describe_collectives, launches_of
 from spn.traces.readers.nccl_ranges import NcclRanges
 from spn.traces.records import OPAQUE_GRAPH, JsonObject, Origin, Trace
 from spn.traces.table import Marks, Table, by_label, finish, marks_of, step_of, to_rows

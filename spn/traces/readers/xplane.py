@@ -25,7 +25,7 @@ from spn.traces import classify
 from spn.traces.errors import make_damage_error
 from spn.traces.files import Options, Source
 from spn.traces.intervals import beyond, covers, union
-from spn.traces.readers.chrome import launches_of
+from spn.traces.launches import launches_of
 from spn.traces.readers.hlo import COLLECTIVE, list_collectives
 from spn.traces.readers.protobuf import Schema, decode_text, read_varint
 from spn.traces.records import (
