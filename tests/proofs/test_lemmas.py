@@ -9,7 +9,8 @@ import pytest
 
 import spn
 from spn.sgd.comparison.guarantees import derive_guarantees
-from spn.solvers.verification.verdicts import ProofSearch, Technique
+from spn.solvers.verification.kinds import Technique
+from spn.solvers.verification.verdicts import ProofSearch
 from tests.oracles.training import Training
 from tests.proofs.test_staleness import OWN
 from tests.proofs.test_versions import generate_mechanism

@@ -14,8 +14,9 @@ from spn.core.net import semantics
 from spn.core.net.model import initial_marking
 from spn.proofs.progress import needs_every_worker
 from spn.proofs.prover import create_provers
+from spn.solvers.verification.kinds import Technique
 from spn.solvers.verification.properties import check_schedule
-from spn.solvers.verification.verdicts import ProofSearch, Technique
+from spn.solvers.verification.verdicts import ProofSearch
 from tests.proofs.exhaustive import explore
 from tests.proofs.test_random_nets import generate
 

@@ -66,7 +66,7 @@ def test_the_smallest_failing_size_is_found(text, smallest):
     ],
 )
 def test_a_fault_of_large_sizes_is_never_proved(fault, monkeypatch):
-    monkeypatch.setattr("spn.solvers.verification.verdicts.SIZES", 0)
+    monkeypatch.setattr("spn.solvers.verification.size_checks.SIZES", 0)
     proofs = spn.prove(spn.parse(REPLICAS + fault), "n")
     assert not proofs and "for all" not in str(proofs)
 

@@ -145,7 +145,7 @@ FAST = (
     "case", [x if x in FAST else pytest.param(x, marks=pytest.mark.slow) for x in CASES]
 )
 def test_only_the_sound_variant_is_proved(case, monkeypatch):
-    monkeypatch.setattr("spn.solvers.verification.verdicts.SIZES", 0)
+    monkeypatch.setattr("spn.solvers.verification.size_checks.SIZES", 0)
     net, claim, old, new = CASES[case]
     for text, holds in ((net, True), (net.replace(old, new), None)):
         model = spn.parse(f"{HEAD}{text}\nproperty p : {claim}")

@@ -10,7 +10,8 @@ from statistics import fmean
 import pytest
 
 import spn
-from spn.solvers.verification.verdicts import ProofSearch, Technique
+from spn.solvers.verification.kinds import Technique
+from spn.solvers.verification.verdicts import ProofSearch
 from tests.oracles.training import Training
 
 OWN = Path(__file__).parents[1] / "data/mechanisms"

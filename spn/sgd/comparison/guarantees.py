@@ -58,15 +58,11 @@ from spn.sgd.comparison.scope import (
     evaluate_formula,
     list_mechanism_counts,
 )
+from spn.solvers.verification.allowances import describe_work_limit, scale_work
+from spn.solvers.verification.kinds import Technique
+from spn.solvers.verification.search_state import UNFOLDING_WORK
 from spn.solvers.verification.staleness import sample_own_staleness
-from spn.solvers.verification.verdicts import (
-    NO_TIME,
-    UNFOLDING_WORK,
-    ProofSearch,
-    Technique,
-    describe_work_limit,
-    scale_work,
-)
+from spn.solvers.verification.verdicts import NO_TIME, ProofSearch
 
 NOT_DECLARED = "not declared"
 DEADLOCK_FREE = "deadlock-free"

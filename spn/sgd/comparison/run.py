@@ -26,7 +26,7 @@ from spn.lang.overrides import Params
 from spn.sgd.comparison.bottlenecks import describe_bound
 from spn.sgd.comparison.ordering import Alternative, add_ordering
 from spn.solvers import Solver
-from spn.solvers.verification.verdicts import describe_work_limit, scale_work
+from spn.solvers.verification.allowances import describe_work_limit, scale_work
 
 # Both limits are judgements, which keep the appendix of a large grid short and quick.
 MAX_ALTERNATIVES = 8  # with more than this, only the last one of each model is examined

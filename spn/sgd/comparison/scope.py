@@ -30,7 +30,8 @@ from spn.proofs.staleness import guess_staleness
 from spn.routes.gradients.flow import find_question, trace_gradients
 from spn.routes.gradients.paths import Gradients
 from spn.sgd.comparison.bottlenecks import get_size, get_size_symbol
-from spn.solvers.verification.verdicts import ALL_TECHNIQUES, ProofSearch, Technique
+from spn.solvers.verification.kinds import ALL_TECHNIQUES, Technique
+from spn.solvers.verification.verdicts import ProofSearch
 from spn.statespace.progress import PROGRESS
 
 UNDECIDED = "undecided"

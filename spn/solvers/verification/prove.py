@@ -18,8 +18,10 @@ from spn.core.note import Note
 from spn.core.result import Verdict
 from spn.core.table import Column, Table
 from spn.io.loading import ModelSource, load_if_path
+from spn.solvers.verification.allowances import scale_work
 from spn.solvers.verification.properties import get_count
-from spn.solvers.verification.verdicts import ProofSearch, format_sizes, scale_work
+from spn.solvers.verification.size_checks import format_sizes
+from spn.solvers.verification.verdicts import ProofSearch
 
 LARGEST_WORK = 4_000_000  # a judgement of how long a user will wait for a run that attains a limit
 NO_DEADLOCK = Property(name="no_deadlock", claim="deadlock_free")

@@ -13,7 +13,9 @@ from spn.core.version import __version__
 from spn.proofs import Z3_LOCK
 from spn.proofs.obligations import GUIDE, format_blocks, format_comment, recheck_invariants
 from spn.proofs.smt import record_obligations
-from spn.solvers.verification.verdicts import WORK, ProofSearch, Technique, scale_work
+from spn.solvers.verification.allowances import scale_work
+from spn.solvers.verification.kinds import Technique
+from spn.solvers.verification.verdicts import WORK, ProofSearch
 
 
 def format_script(

@@ -22,7 +22,8 @@ from spn.sgd.caveat import make_caveat
 from spn.sgd.mechanism import Trait
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import TrainingPlan, build_model
-from spn.solvers.verification.verdicts import property_results, scale_work
+from spn.solvers.verification.allowances import scale_work
+from spn.solvers.verification.verdicts import property_results
 from spn.statespace.space import Limits
 
 # These limits are judgements. Larger ones decide more properties, but delay the prediction.
