@@ -28,8 +28,8 @@ from spn.routes.jobs.delays import expand_mean_delays
 from spn.routes.open_questions import require_measures
 from spn.solvers.joint import check_independence
 from spn.statespace.ends import mark_final_markings
-from spn.statespace.properties import qualify_growth
 from spn.statespace.space import Limits
+from spn.statespace.untimed import qualify_growth
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -21,9 +21,10 @@ from spn.statespace.batch import ClockCounter
 from spn.statespace.components import closed, strong_components
 from spn.statespace.ends import Ends
 from spn.statespace.graph import explore_graph
-from spn.statespace.properties import firing_in, qualify_growth, time_limited, untimed_net
+from spn.statespace.graph_checker import firing_in
 from spn.statespace.space import Graph, Limits
 from spn.statespace.unboundedness import path_to
+from spn.statespace.untimed import qualify_growth, time_limited, untimed_net
 from spn.structural.token_identity import find_shared_queue
 
 LISTED = 20  # recurrent classes and dead markings that are named

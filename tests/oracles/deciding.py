@@ -35,8 +35,8 @@ from spn.statespace.abstraction import search
 from spn.statespace.fair_cycles import FairCycles
 from spn.statespace.graph import explore_graph
 from spn.statespace.progress import add_stops, find_stalls, list_goals
-from spn.statespace.properties import untimed_net
 from spn.statespace.space import Limits
+from spn.statespace.untimed import untimed_net
 from tests.oracles import aged_workers, mechanisms, random_mechanisms
 from tests.oracles.answers import parse_with_answers
 

@@ -10,8 +10,8 @@ from itertools import combinations
 
 from spn.core.net.model import FLUSH, INPUT
 from spn.statespace.graph import explore_graph
-from spn.statespace.properties import untimed_net
 from spn.statespace.space import Limits
+from spn.statespace.untimed import untimed_net
 
 OLDEST = 16  # A gradient of this age counts as unbounded.
 

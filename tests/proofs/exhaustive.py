@@ -2,8 +2,9 @@
 
 from spn.core.net import semantics
 from spn.statespace.graph import explore_graph
-from spn.statespace.properties import GraphChecker, untimed_net
+from spn.statespace.graph_checker import GraphChecker
 from spn.statespace.space import Limits
+from spn.statespace.untimed import untimed_net
 from tests.oracles.training import Training
 
 

@@ -177,7 +177,7 @@ DEEP = """place w = 1, x, n
 def test_deep_counterexamples_are_found(claim: str, firings: int, monkeypatch) -> None:
     """Every run fires t for the kth time in firing 2 k - 1. The run spans several segments."""
     monkeypatch.setattr("spn.solvers.verification.properties.SEGMENT", 100_000)
-    monkeypatch.setattr("spn.statespace.properties.SEARCHED", 10)
+    monkeypatch.setattr("spn.statespace.monitors.SEARCHED", 10)
     model = parse(f"{DEEP} property p : {claim}")
     (verdict,) = ProofSearch(model, limits=Limits(states=30_000)).decide(model.properties)
     assert verdict.holds is False and len(verdict.firings) == firings

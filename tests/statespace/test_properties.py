@@ -15,8 +15,8 @@ from spn.core.net.model import initial_marking, timed_transitions
 from spn.core.result import Verdict
 from spn.io.loading import load, parse
 from spn.solvers.verification.verdicts import ProofSearch
-from spn.statespace.properties import takes_any_time, untimed_net
 from spn.statespace.space import Limits
+from spn.statespace.untimed import takes_any_time, untimed_net
 
 SMALL = Limits(states=2_000)
 CYCLE = "place a = 1, b, c timed t : a -> b ~ exp(mean = 1 s) timed u : b -> a ~ exp(mean = 1 s) "

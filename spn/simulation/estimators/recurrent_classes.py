@@ -160,7 +160,7 @@ def _may_be_instant(t: Transition) -> bool:
 
 
 def _is_bounded(t: Transition) -> bool:
-    from spn.statespace.properties import is_bounded
+    from spn.statespace.untimed import is_bounded
 
     return isinstance(t, Timed) and is_bounded(t)
 

@@ -53,7 +53,8 @@ from spn.simulation.estimators.samples import Outcome, Sample
 from spn.simulation.estimators.transient import at_times, length, transient_rewards
 from spn.simulation.estimators.value_ranges import ValueRanges
 from spn.simulation.streams import EngineChoice, Simulator
-from spn.statespace.properties import Exploration, check_graph, search_feasible
+from spn.statespace.monitors import search_feasible
+from spn.statespace.properties import Exploration, check_graph
 from spn.statespace.space import Limits
 
 # Short trajectories run in groups that share one set-up. These values are judgements of cost.

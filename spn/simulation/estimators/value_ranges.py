@@ -27,7 +27,7 @@ from spn.simulation.control import Control
 from spn.simulation.engines.rewards import evaluate_reward
 from spn.simulation.estimators.recurrent_classes import MarkingGraph
 from spn.simulation.streams import Simulator
-from spn.statespace.properties import untimed_net
+from spn.statespace.untimed import untimed_net
 
 # Firings for which a run waits for an unobserved event, or follows up any other weak doubt. This is
 # a judgement of what a user hardly notices. A timeout that can never win costs this much in every

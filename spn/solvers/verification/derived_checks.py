@@ -19,7 +19,8 @@ from spn.solvers.verification.properties import find_losers, get_count
 from spn.solvers.verification.search_state import SearchState
 from spn.solvers.verification.staleness import EXCESS, LEFT_WAITING, add_age_counter
 from spn.statespace.progress import add_stops
-from spn.statespace.properties import RULES_WORK, Findings, Pending, is_bounded
+from spn.statespace.properties import RULES_WORK, Findings, Pending
+from spn.statespace.untimed import is_bounded
 
 
 def check_abstract_graph(search: SearchState, properties: Pending) -> Findings:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from enum import Flag, auto
 
-from spn.statespace.properties import SAFETY
+from spn.statespace.graph_checker import SAFETY
 
 # In a net with faults, `progress` means that training continues once the faults cease. The stages
 # treat this as a claim of its own, because those that use the delays may let a fault win every race.

@@ -16,8 +16,9 @@ from spn.routes.gradients.paths import FRESH, Gradients
 from spn.solvers.verification.kinds import EXTENDED_CLAIMS
 from spn.solvers.verification.properties import get_count
 from spn.solvers.verification.search_state import SearchState
+from spn.statespace.graph_checker import SAFETY
 from spn.statespace.progress import PROGRESS
-from spn.statespace.properties import SAFETY, Findings, Pending
+from spn.statespace.properties import Findings, Pending
 
 if TYPE_CHECKING:
     from spn.proofs.prover import Prover

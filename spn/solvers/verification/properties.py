@@ -57,18 +57,11 @@ from spn.solvers.verification.extremes import (
     favour_windows,
 )
 from spn.solvers.verification.fairness import preserves_liveness
+from spn.statespace.graph_checker import SAFETY, GraphChecker
 from spn.statespace.interruptions import find_shortages, find_survivals
+from spn.statespace.monitors import create_monitors
 from spn.statespace.packing import pack_markings
-from spn.statespace.properties import (
-    COMPILE_WORK,
-    IN_TIMED_RUN,
-    SAFETY,
-    Exploration,
-    Findings,
-    GraphChecker,
-    Pending,
-    create_monitors,
-)
+from spn.statespace.properties import COMPILE_WORK, IN_TIMED_RUN, Exploration, Findings, Pending
 from spn.statespace.space import TINY_SPEED, Graph, Limits
 from spn.statespace.unboundedness import path_to, sequence
 from spn.statespace.witness import FULL_SUPPORT

@@ -29,15 +29,11 @@ from spn.statespace.abstraction.graph import AbstractGraph, Detail
 from spn.statespace.abstraction.search import Abstractions
 from spn.statespace.abstraction.walks import Walk, find_walk
 from spn.statespace.fair_cycles import FairCycles
+from spn.statespace.monitors import CANNOT_CONTINUE
 from spn.statespace.progress import describe_recurrence, describe_stall, find_stalls, list_goals
-from spn.statespace.properties import (
-    CANNOT_CONTINUE,
-    IN_TIMED_RUN,
-    Exploration,
-    is_bounded,
-    untimed_net,
-)
+from spn.statespace.properties import IN_TIMED_RUN, Exploration
 from spn.statespace.space import Limits
+from spn.statespace.untimed import is_bounded, untimed_net
 from spn.statespace.witness import is_schedulable
 from spn.structural.token_identity import find_distinct_tokens
 

@@ -35,15 +35,9 @@ from spn.solvers.verification.properties import check_fairness, check_runs, chec
 from spn.solvers.verification.search_state import SearchState
 from spn.solvers.verification.size_checks import check_sizes
 from spn.solvers.verification.staleness import refute_by_simulation
-from spn.statespace.properties import (
-    Findings,
-    Pending,
-    check_graph,
-    check_siphons,
-    check_small_graph,
-    check_structure,
-    search_feasible,
-)
+from spn.statespace.monitors import search_feasible
+from spn.statespace.properties import Findings, Pending, check_graph, check_small_graph
+from spn.statespace.structure_checks import check_siphons, check_structure
 from spn.structural.lp import SETUP_WORK
 from spn.structural.replicas.tokens import is_large
 

@@ -47,8 +47,9 @@ from spn.solvers.verification.properties import check_runs, rests_on_underflow
 from spn.solvers.verification.search_state import TOO_MANY_REPLICAS, SearchState
 from spn.solvers.verification.stages import FIRST_STAGES, SEARCH_STAGES, VerificationStage
 from spn.solvers.verification.staleness import refute_by_simulation
+from spn.statespace.graph_checker import SAFETY
 from spn.statespace.progress import PROGRESS
-from spn.statespace.properties import SAFETY, Pending
+from spn.statespace.properties import Pending
 from spn.statespace.space import Limits
 from spn.structural.replicas.tokens import is_large
 from spn.structural.token_identity import find_shared_queue, find_shared_servers

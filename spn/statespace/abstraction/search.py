@@ -27,9 +27,10 @@ from spn.statespace.abstraction.renaming import Symmetry
 from spn.statespace.abstraction.stages import Stretch, find_stretches, hasten
 from spn.statespace.graph import distribution_array, graph_of
 from spn.statespace.progress import add_stops
-from spn.statespace.properties import COMPILE_WORK, RULES_WORK, untimed_net
+from spn.statespace.properties import COMPILE_WORK, RULES_WORK
 from spn.statespace.search import Search
 from spn.statespace.space import Limits
+from spn.statespace.untimed import untimed_net
 from spn.structural.bounds import bounds
 from spn.structural.replicas.symmetry import BlockClass, find_classes
 from spn.structural.version_counters import count_ages

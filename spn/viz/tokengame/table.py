@@ -9,8 +9,8 @@ from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.queues import has_shared_queue
 from spn.statespace.graph import distribution_rates, explore_graph
-from spn.statespace.properties import untimed_net
 from spn.statespace.space import Graph, Limits
+from spn.statespace.untimed import untimed_net
 from spn.structural.replicas.lumping import drop_hidden_order
 from spn.structural.token_identity import find_shared_servers
 from spn.viz.tokengame.frames import View

@@ -23,7 +23,7 @@ from spn.simulation.engines.protocol import Counter, Engine
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import NetFacts
 from spn.simulation.streams import Simulator
-from spn.statespace.properties import untimed_net
+from spn.statespace.untimed import untimed_net
 
 # All these values are judgements.
 TRIALS = 8  # runs that try to fire a transition
