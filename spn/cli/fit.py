@@ -21,7 +21,7 @@ from spn.core.table import Align, Column, Table
 from spn.lang.distribution_files import FILE_OPTIONS
 from spn.traces.fitting import Bootstrap, Fit, bootstrap, durations, fit_file
 from spn.traces.fitting.inputs import has_one_duration, read_named, require_durations
-from spn.traces.fitting.select import RANKED_FAMILIES
+from spn.traces.fitting.options import RANKED_FAMILIES
 from spn.traces.records import Trace
 from spn.traces.statistics import duration_statistics, statistics_table
 from spn.traces.steps import PHASES, steps

@@ -18,8 +18,9 @@ from spn.traces.fitting.goodness_of_fit import grid_of, spread_ties
 from spn.traces.fitting.independence import Independence, in_blocks, independence, length_of_blocks
 from spn.traces.fitting.maxima import match_mean
 from spn.traces.fitting.method_of_moments import by_moments
+from spn.traces.fitting.options import NOT_BY_LIKELIHOOD
 from spn.traces.fitting.result import Fit
-from spn.traces.fitting.select import NOT_BY_LIKELIHOOD, fit
+from spn.traces.fitting.select import fit
 
 REPLICATES = 200
 MAX_FAILURE_FRACTION = 0.1

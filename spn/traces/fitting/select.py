@@ -6,33 +6,30 @@ import inspect
 import math
 import os
 from collections.abc import Sequence
-from dataclasses import fields, replace
-from numbers import Integral
+from dataclasses import replace
 
 import numpy as np
 
-from spn.core.arrays import Flags, Floats
+from spn.core.arrays import Floats
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.deterministic import Deterministic
-from spn.core.distributions.erlang import Erlang
-from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.family import assign
-from spn.core.distributions.hyperexponential import HyperExponential
 from spn.core.distributions.mixture import Mixture
-from spn.core.errors import DataError, SpnError, make_error, suggest_closest
+from spn.core.errors import DataError, make_error
 from spn.core.expr.nodes import exact
 from spn.core.files import StrPath
-from spn.core.formatting import count
 from spn.core.immutable import immutable
 from spn.core.keywords import check_keywords
-from spn.traces.fitting.censored import (
-    CENSORED,
-    censored_distance,
-    censored_likelihood,
-    complete_kaplan_meier,
-    estimate_censored,
-    unobserved_share,
+from spn.traces.fitting.candidates import (
+    MAX_KS,
+    NEGLIGIBLE_CV,
+    choose_matching,
+    get_parameters,
+    make_unfitted_error,
+    score_candidate,
 )
+from spn.traces.fitting.censored import unobserved_share
+from spn.traces.fitting.censored_fit import fit_censored
 from spn.traces.fitting.clean import (
     SMALL_SAMPLE,
     Censoring,
@@ -44,7 +41,7 @@ from spn.traces.fitting.clean import (
 )
 from spn.traces.fitting.cross_validation import cross_validate
 from spn.traces.fitting.density import log_density
-from spn.traces.fitting.estimate import DISCRETE, compute_cv
+from spn.traces.fitting.estimate import compute_cv
 from spn.traces.fitting.families import AUTO, ESTIMATED
 from spn.traces.fitting.goodness_of_fit import (
     SAMPLES,
@@ -58,58 +55,29 @@ from spn.traces.fitting.goodness_of_fit import (
 )
 from spn.traces.fitting.independence import independence
 from spn.traces.fitting.inputs import Selection, select_durations
-from spn.traces.fitting.maxima import STANDARD_ERRORS, find_mismatch, match_mean
-from spn.traces.fitting.method_of_moments import MOMENTS, by_moments
+from spn.traces.fitting.maxima import find_mismatch, match_mean
+from spn.traces.fitting.method_of_moments import by_moments
+from spn.traces.fitting.options import (
+    CRITERIA,
+    METHODS,
+    NOT_BY_LIKELIHOOD,
+    FitOptions,
+    check_options,
+    resolve_family,
+    validate_choice,
+)
 from spn.traces.fitting.result import REQUESTED, Alternative, Fit
-from spn.traces.fitting.smooth import smooth
 from spn.traces.records import Trace
 from spn.traces.tables.sheet import TABLE_OPTIONS
 
-ALIASES = {
-    "deterministic": "det",
-    "exponential": "exp",
-    "hyperexponential": "hyperexp",
-    "constant": "det",
-    "smoothed": "smooth",
-}
-CRITERIA = ("aicc", "bic")
-RANKED_FAMILIES = ("auto", "hyper_erlang", "mix_lognormal")
-METHODS = ("likelihood", "moments")
 LEAST = 5  # minimum sample size for automatic selection
-MAX_ASSUMED_TAIL = 0.05  # probability for which a family that fits poorly may supply the values
-# thresholds for falling back to the empirical distribution
-MAX_KS = 0.2
-SIGNIFICANCE = 0.01
-KS_CRITICAL = 1.63  # times the root of the sample size, at that significance level
-NEGLIGIBLE_CV = 0.01  # cv below which the shape of a distribution hardly matters
-# Smaller differences are not meaningful (Burnham and Anderson 2002, section 2.6).
-CRITERION_TOLERANCE = 2.0
+SIGNIFICANCE = 0.01  # for falling back to the empirical distribution
 MAX_NAMED_BIAS = 0.05  # relative error of the mean of a requested family that gets no warning
 MAX_NAMED_MISFIT = 0.25  # the same for an expected maximum
 MAX_MOMENT_RATIO = 1.25  # between the mean squares of a fit and its sample, without a warning
-MAX_PHASES = 20
 # Very large samples are subsampled to compare the families.
 MAX_SELECTION_SIZE = 1_000_000
 SUBSAMPLE_SIZE = 200_000
-
-NOT_BY_LIKELIHOOD = {**DISCRETE, "smooth": smooth}
-
-
-@immutable(kw_only=True)
-class _FitOptions:
-    """Validated arguments of :func:`fit`."""
-
-    kind: str
-    criterion: str
-    method: str
-    every: bool
-    seed: int
-    samples: int
-    resolution: float
-    source: str
-
-    def rng(self) -> np.random.Generator:
-        return np.random.default_rng(self.seed)
 
 
 @immutable()
@@ -243,39 +211,24 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
         help = "name the column of a table, or pass an array or a DataFrame"
         raise make_error(DataError, "E0811", message, help=help)
     selected = select_durations(durations, name, mark, reading)
-    options = _FitOptions(
-        kind=_family(family),
-        criterion=_validate_choice("criterion", criterion, CRITERIA),
-        method=_validate_choice("method", method, METHODS),
+    options = FitOptions(
+        kind=resolve_family(family),
+        criterion=validate_choice("criterion", criterion, CRITERIA),
+        method=validate_choice("method", method, METHODS),
         every=every,
         seed=seed,
         samples=samples,
         resolution=resolution or selected.resolution,
         source=source or selected.source,
     )
-    _check_options(options, family)
+    check_options(options, family)
     result = _fit_selected(
         selected, selected.censored if censored is None else censored, zeros, options
     )
     return replace(result, hourly_rates=selected.hourly_rates)
 
 
-def _check_options(options: _FitOptions, family: str) -> None:
-    if not isinstance(options.samples, Integral) or options.samples < 0:
-        message = f"samples must be a non-negative integer, got {options.samples!r}"
-        raise make_error(DataError, "E0811", message)
-    if options.criterion != CRITERIA[0] and options.kind not in RANKED_FAMILIES:
-        message = f"criterion has no effect with the family {family}"
-        help = f"it applies to {', '.join(RANKED_FAMILIES)}"
-        raise make_error(DataError, "E0811", message, help=help)
-    if options.method == "moments" and options.kind not in MOMENTS:
-        message = f"the family {family} cannot be fitted by moments"
-        raise make_error(DataError, "E0811", message, help="use one of " + ", ".join(MOMENTS))
-
-
-def _fit_selected(
-    selected: Selection, censored: Censoring, zeros: str, options: _FitOptions
-) -> Fit:
+def _fit_selected(selected: Selection, censored: Censoring, zeros: str, options: FitOptions) -> Fit:
     """Fit the positive durations, and add the zeros and the warnings about the sample."""
     sample = clean(selected.durations, censored, zeros)
     dependence_test = independence(
@@ -301,11 +254,11 @@ def _fit_selected(
     return result
 
 
-def _fit_positive(sample: Sample, options: _FitOptions, warnings: list[str]) -> Fit:
+def _fit_positive(sample: Sample, options: FitOptions, warnings: list[str]) -> Fit:
     """Fit the positive part of the sample."""
     x = sample.x
     if sample.cut is not None:
-        return _censored_fit(x, sample.cut, options, warnings)
+        return fit_censored(x, sample.cut, options, warnings)
     if options.kind in NOT_BY_LIKELIHOOD or (
         options.kind == "auto" and equal(x, options.resolution)
     ):
@@ -326,7 +279,7 @@ def _fit_positive(sample: Sample, options: _FitOptions, warnings: list[str]) -> 
             else _fit_family(options.kind, data, options.criterion)
         )
         if chosen.distribution is None:
-            raise _unfitted_error(chosen)
+            raise make_unfitted_error(chosen)
         warnings = [*warnings, *_check_named_family(chosen.distribution, x)]
         return _build_fit(
             data,
@@ -346,12 +299,7 @@ def _fit_positive(sample: Sample, options: _FitOptions, warnings: list[str]) -> 
     return _fit_auto(x, warnings, options)
 
 
-def _unfitted_error(chosen: Alternative) -> SpnError:
-    message = f"{chosen.family} cannot be fitted: {chosen.note}"
-    return make_error(DataError, "E0812", message, help="omit the family to have one selected")
-
-
-def _fit_auto(x: Floats, warnings: list[str], options: _FitOptions) -> Fit:
+def _fit_auto(x: Floats, warnings: list[str], options: FitOptions) -> Fit:
     """Select and fit a family, using a subsample for the selection if necessary."""
     use_all = len(x) <= MAX_SELECTION_SIZE
     part = _data(
@@ -361,7 +309,7 @@ def _fit_auto(x: Floats, warnings: list[str], options: _FitOptions) -> Fit:
         (_fit_family(name, part, options.criterion, auto=True) for name in AUTO),
         key=lambda a: getattr(a, options.criterion),
     )
-    chosen, reason = _choose_matching(candidates, options.criterion, part.x)
+    chosen, reason = choose_matching(candidates, options.criterion, part.x)
     if options.every:
         candidates = [_add_diagnostics(a, part, options) for a in candidates]
     if chosen is None:
@@ -391,7 +339,7 @@ def _fit_auto(x: Floats, warnings: list[str], options: _FitOptions) -> Fit:
     return replace(
         result,
         distribution=distribution,
-        parameters=_parameters(distribution),
+        parameters=get_parameters(distribution),
         matches_mean=True,
         warnings=(*result.warnings, *_check_second_moment(distribution, x)),
     )
@@ -407,33 +355,6 @@ def _check_second_moment(distribution: Distribution, x: Floats) -> list[str]:
         f"the fit has a cv of {fitted:.3g}, the sample {observed:.3g}: queueing delays and barriers "
         "depend on a tail that the sample does not determine; record more durations"
     ]
-
-
-def _choose_matching(
-    candidates: Sequence[Alternative], criterion: str, x: Floats
-) -> tuple[Alternative | None, str]:
-    """Select a family that reproduces the mean and maxima of ``x``, and give the reason."""
-    remaining = [a for a in candidates if a.distribution is not None]
-    skipped: list[str] = []
-    while any(math.isfinite(a.cv) for a in remaining):
-        chosen, reason = _select_family(remaining, criterion, compute_cv(x))
-        assert chosen.distribution is not None
-        if (mismatch := _compare_with_sample(chosen.distribution, x)) is None:
-            return (
-                chosen,
-                f"skipped {', '.join(skipped)}; of the rest: {reason}" if skipped else reason,
-            )
-        skipped.append(chosen.family if skipped else f"{chosen.family} ({mismatch})")
-        remaining.remove(chosen)
-    return None, "no family reproduces the mean and the expected maxima of the sample"
-
-
-def _compare_with_sample(distribution: Distribution, x: Floats) -> str | None:
-    """Describe how the mean or, once that is matched, an expected maximum differs from ``x``."""
-    mean = float(x.mean())
-    if abs(distribution.mean() - mean) > STANDARD_ERRORS * float(x.std()) / math.sqrt(len(x)):
-        return f"its mean is {distribution.mean():.4g} s, the sample's {mean:.4g} s"
-    return find_mismatch(match_mean(distribution, mean), x)
 
 
 def _check_named_family(distribution: Distribution, x: Floats) -> list[str]:
@@ -466,28 +387,6 @@ def _refit_full_sample(chosen: Alternative, data: _Data) -> Alternative:
         ) from None
 
 
-def _family(name: str) -> str:
-    kind = ALIASES.get(str(name).lower(), str(name).lower())
-    choices = ["auto", *ESTIMATED, *NOT_BY_LIKELIHOOD]
-    if kind not in choices:
-        raise make_error(
-            DataError,
-            "E0811",
-            f"no family {name!r} can be fitted",
-            help=(suggest_closest(kind, [*choices, *ALIASES]) or ", ".join(choices)),
-        )
-    return kind
-
-
-def _validate_choice(what: str, value: str, choices: Sequence[str]) -> str:
-    if str(value).lower() not in choices:
-        raise make_error(DataError, "E0811", f"no {what} {value!r}", help=" or ".join(choices))
-    return value.lower()
-
-
-# --- one family -----------------------------------------------------------------------------------
-
-
 def _fit_family(name: str, data: _Data, criterion: str, auto: bool = False) -> Alternative:
     estimator = ESTIMATED[name]
     if auto and len(data.x) < estimator.least:
@@ -503,7 +402,7 @@ def _evaluate_candidate(
     name: str, distribution: Distribution, parameters: int, data: _Data
 ) -> Alternative:
     values, counts = data.untied_steps
-    return _score_candidate(
+    return score_candidate(
         name,
         distribution,
         parameters,
@@ -533,26 +432,7 @@ def _by_moments(name: str, data: _Data) -> Alternative:
     )
 
 
-def _score_candidate(
-    name: str, distribution: Distribution, k: int, log_likelihood: float, n: int, ks: float
-) -> Alternative:
-    if not math.isfinite(log_likelihood):
-        return Alternative(family=name, parameters=k, note="its likelihood of these durations is 0")
-    return Alternative(
-        family=name,
-        distribution=distribution,
-        parameters=k,
-        log_likelihood=log_likelihood,
-        aicc=2 * k
-        - 2 * log_likelihood
-        + (2 * k * (k + 1) / (n - k - 1) if n > k + 1 else math.inf),
-        bic=k * math.log(n) - 2 * log_likelihood,
-        ks=ks,
-        cv=distribution.cv(),
-    )
-
-
-def _add_diagnostics(a: Alternative, data: _Data, options: _FitOptions) -> Alternative:
+def _add_diagnostics(a: Alternative, data: _Data, options: FitOptions) -> Alternative:
     """Add p-values and the cross-validated log-likelihood to a candidate."""
     if a.distribution is None:
         return a
@@ -567,7 +447,7 @@ def _add_diagnostics(a: Alternative, data: _Data, options: _FitOptions) -> Alter
     )
 
 
-def _goodness(a: Alternative, data: _Data, options: _FitOptions) -> Goodness:
+def _goodness(a: Alternative, data: _Data, options: FitOptions) -> Goodness:
     distribution = a.distribution
     assert distribution is not None
 
@@ -589,7 +469,7 @@ def _build_fit(
     reason: str,
     alternatives: tuple[Alternative, ...],
     warnings: list[str],
-    options: _FitOptions,
+    options: FitOptions,
 ) -> Fit:
     x = data.x
     if chosen.distribution is None:
@@ -618,7 +498,7 @@ def _build_fit(
     return Fit(
         distribution=chosen.distribution,
         family=chosen.family,
-        parameters=_parameters(chosen.distribution),
+        parameters=get_parameters(chosen.distribution),
         n=len(x),
         mean=float(x.mean()),
         cv=compute_cv(x),
@@ -652,75 +532,7 @@ def _fit_warnings(ks: float, p: float | None) -> list[str]:
     return [f"the durations differ {size} from this distribution (KS distance {ks:.3f}, p {p:.3f})"]
 
 
-# --- the choice -----------------------------------------------------------------------------------
-
-
-def _select_family(
-    candidates: Sequence[Alternative], criterion: str, cv: float
-) -> tuple[Alternative, str]:
-    """Select a family with finite variance, which finite mean queue lengths require.
-
-    For nearly constant samples only the mean matters, so two parameters suffice.
-    """
-    finite = [a for a in candidates if a.distribution is None or math.isfinite(a.cv)]
-    chosen, reason = _prefer_simplest(finite, criterion)
-    simple = [a for a in finite if a.distribution is not None and a.parameters <= 2]
-    if cv < NEGLIGIBLE_CV and chosen.parameters > 2 and simple:
-        return simple[
-            0
-        ], f"the durations vary by {100 * cv:.2g} %, so that two parameters are enough"
-    if candidates[0] is not finite[0]:
-        gap = getattr(chosen, criterion) - getattr(candidates[0], criterion)
-        reason += f"; {candidates[0].family}, {gap:.2f} lower, has no variance"
-    return chosen, reason
-
-
-def _prefer_simplest(candidates: Sequence[Alternative], criterion: str) -> tuple[Alternative, str]:
-    """Among statistically tied candidates, prefer fewer phases, then fewer parameters."""
-    best = candidates[0]
-    name = criterion.upper().replace("AICC", "AICc")
-    equals = [
-        a
-        for a in candidates
-        if a.distribution is not None
-        and getattr(a, criterion) - getattr(best, criterion) < CRITERION_TOLERANCE
-    ]
-    solvable = [(n, a) for a in equals if (n := _phases(a.distribution)) <= MAX_PHASES]
-    if solvable:
-        phases, chosen = min(solvable, key=lambda pair: (pair[0], pair[1].parameters))
-        advantage = f"exact solvers support it ({count(phases, 'phase')})"
-    else:
-        # Candidates are sorted, so ties go to the better score.
-        chosen = min(equals, key=lambda a: a.parameters, default=best)
-        advantage = f"it has {chosen.parameters} parameters instead of {best.parameters}"
-    if chosen is not best:
-        gap = getattr(chosen, criterion) - getattr(best, criterion)
-        return chosen, f"{name} only {gap:.2f} above that of {best.family}, and {advantage}"
-    second = next((a for a in candidates[1:] if a.distribution is not None), None)
-    if second is None:
-        return best, "the only family that can be fitted"
-    return (
-        best,
-        f"lowest {name}, {getattr(second, criterion) - getattr(best, criterion):.2f} below "
-        f"{second.family}",
-    )
-
-
-def _phases(distribution: Distribution | None) -> int:
-    """Count the exponential phases; above :data:`MAX_PHASES` for other families."""
-    match distribution:
-        case Exponential():
-            return 1
-        case Erlang(k=k):
-            return k
-        case HyperExponential(rates=rates):
-            return len(rates)
-        case Mixture(parts=parts):
-            return sum(_phases(part) for _, part in parts)
-    return MAX_PHASES + 1
-
-
-def _is_rejected(result: Fit, chosen: Alternative, data: _Data, options: _FitOptions) -> bool:
+def _is_rejected(result: Fit, chosen: Alternative, data: _Data, options: FitOptions) -> bool:
     if not (result.ks > MAX_KS and result.cv > NEGLIGIBLE_CV):
         return False
     p = result.p_value
@@ -730,7 +542,7 @@ def _is_rejected(result: Fit, chosen: Alternative, data: _Data, options: _FitOpt
     return p is not None and p < SIGNIFICANCE
 
 
-def _fallback(x: Floats, rejected: Fit, warnings: list[str], options: _FitOptions) -> Fit:
+def _fallback(x: Floats, rejected: Fit, warnings: list[str], options: FitOptions) -> Fit:
     reason = f"no family fits well: the best, {rejected.family}, has KS distance {rejected.ks:.3f}"
     hint = (
         f"{reason}; the durations themselves are used (exact solvers do not support them; name "
@@ -741,15 +553,12 @@ def _fallback(x: Floats, rejected: Fit, warnings: list[str], options: _FitOption
     )
 
 
-# --- distributions without a likelihood, zeros, censored durations --------------------------------
-
-
 def _without_density(
     x: Floats,
     name: str,
     reason: str,
     warnings: list[str],
-    options: _FitOptions,
+    options: FitOptions,
     candidates: tuple[Alternative, ...] = (),
 ) -> Fit:
     distribution = NOT_BY_LIKELIHOOD[name](x)
@@ -763,7 +572,7 @@ def _without_density(
     return Fit(
         distribution=distribution,
         family=name,
-        parameters=_parameters(distribution),
+        parameters=get_parameters(distribution),
         n=len(x),
         mean=float(x.mean()),
         cv=cv,
@@ -815,148 +624,3 @@ def _with_zeros(fitted: Fit, sample: Sample) -> Fit:
         bic=fitted.bic - 2 * zero_log_likelihood + math.log(n),
         zeros=sample.zeros,
     )
-
-
-def _censored_fit(x: Floats, cut: Flags, options: _FitOptions, warnings: list[str]) -> Fit:
-    if options.kind != "auto" and options.kind not in CENSORED:
-        text = f"{options.kind} cannot be fitted to censored durations"
-        raise make_error(DataError, "E0812", text, help="one of " + ", ".join(CENSORED))
-    if options.method == "moments":
-        raise make_error(
-            DataError,
-            "E0812",
-            "censored durations have no moments to match",
-            help="method=likelihood",
-        )
-    names = CENSORED if options.kind == "auto" else (options.kind,)
-    candidates = sorted(
-        (_censored_candidate(name, x, cut) for name in names),
-        key=lambda a: getattr(a, options.criterion),
-    )
-    chosen, reason = (
-        _prefer_simplest(candidates, options.criterion)
-        if options.kind == "auto"
-        else (candidates[0], REQUESTED)
-    )
-    if chosen.distribution is None:
-        raise _unfitted_error(chosen)
-    share = (
-        f"{int(cut.sum())} of {len(x)} durations are censored and count only as lower bounds; no "
-        "p-values"
-    )
-    fitted = Fit(
-        distribution=chosen.distribution,
-        family=chosen.family,
-        parameters=_parameters(chosen.distribution),
-        n=len(x),
-        mean=chosen.distribution.mean(),
-        cv=chosen.distribution.cv(),
-        log_likelihood=chosen.log_likelihood,
-        aicc=chosen.aicc,
-        bic=chosen.bic,
-        ks=chosen.ks,
-        p_value=None,
-        criterion=options.criterion,
-        reason=reason,
-        alternatives=tuple(candidates) if options.kind == "auto" else (),
-        warnings=(*warnings, share),
-        censored=int(cut.sum()),
-        source=options.source,
-        seed=options.seed,
-    )
-    # If most of it comes from the fit itself, the Kaplan-Meier distribution is no standard.
-    if options.kind == "auto" and unobserved_share(x, cut) < 0.5:
-        fitted = _match_kaplan_meier(fitted, x, cut)
-    if fitted.family != chosen.family and unobserved_share(x, cut) <= MAX_ASSUMED_TAIL:
-        return fitted
-    return replace(
-        fitted, warnings=(*fitted.warnings, *_check_censored_fit(chosen, x, cut, options.kind))
-    )
-
-
-def _match_kaplan_meier(fitted: Fit, x: Floats, cut: Flags) -> Fit:
-    """Give a fit the Kaplan-Meier mean, or replace it by that estimate if their maxima differ."""
-    estimate = complete_kaplan_meier(x, cut, fitted.distribution)
-    n = int((~cut).sum())
-    sample = estimate.quantile((np.arange(n) + 0.5) / n)
-    if mismatch := _compare_with_sample(fitted.distribution, sample):
-        reason = f"{fitted.family} does not reproduce the sample: {mismatch}"
-        warning = f"{reason}; the Kaplan-Meier distribution is used"
-        fitted = replace(
-            fitted,
-            distribution=estimate,
-            family="empirical",
-            log_likelihood=math.nan,
-            aicc=math.nan,
-            bic=math.nan,
-            ks=0.0,
-            reason=reason,
-            warnings=(*fitted.warnings, warning),
-        )
-    distribution = estimate if mismatch else match_mean(fitted.distribution, estimate.mean())
-    return replace(
-        fitted,
-        distribution=distribution,
-        parameters=_parameters(distribution),
-        mean=distribution.mean(),
-        cv=distribution.cv(),
-    )
-
-
-def _check_censored_fit(chosen: Alternative, x: Floats, cut: Flags, kind: str) -> list[str]:
-    """Return warnings about a poor fit, or raise DataError if it is far off and was not asked for."""
-    assert chosen.distribution is not None
-    warnings = []
-    complete = int((~cut).sum())
-    if chosen.ks > KS_CRITICAL / math.sqrt(complete):
-        text = f"the durations differ from {chosen.family} (KS distance {chosen.ks:.3f})"
-        # If most are censored, the Kaplan-Meier estimate itself ends in large jumps.
-        if kind == "auto" and chosen.ks > MAX_KS and 2 * complete > len(x):
-            help = "fit each mode separately and mix them, or name a family to use it anyway"
-            message = f"no family fits the censored durations: {text}"
-            raise make_error(DataError, "E0812", message, help=help)
-        warnings.append(text)
-    mean = chosen.distribution.mean()
-    values = chosen.distribution.quantile((np.arange(10_000) + 0.5) / 10_000)
-    if mean > 2 * np.minimum(values, x.max()).mean():
-        text = f"most of the mean of {chosen.family}, {mean:.3g} s, lies beyond all durations"
-        if kind == "auto" and mean > 100 * x.max():
-            help = "record with a longer timeout, or name a family whose tail you trust"
-            raise make_error(
-                DataError, "E0812", f"the data do not bound the mean: {text}", help=help
-            )
-        warnings.append(f"{text}, so it rests on the choice of the family")
-    elif mean < 0.98 * x.mean():
-        warnings.append(
-            f"the fitted mean is below {x.mean():.4g} s, that of the recorded durations"
-        )
-    limit = np.median(x[cut])
-    observed = (x >= limit).sum()
-    expected = len(x) * (1 - float(chosen.distribution.cdf(limit)))
-    if observed > 1.25 * expected + 3 * math.sqrt(expected + 1):
-        warnings.append(
-            f"the tail of {chosen.family} is too light: {observed} durations reach the median of "
-            f"the censored ones, but it predicts {expected:.3g}"
-        )
-    return warnings
-
-
-def _censored_candidate(name: str, x: Floats, cut: Flags) -> Alternative:
-    try:
-        distribution = estimate_censored(name, x, cut)
-    except ValueError as error:
-        return Alternative(family=name, note=str(error))
-    k = ESTIMATED[name].parameters(distribution)
-    complete = int((~cut).sum())
-    return _score_candidate(
-        name,
-        distribution,
-        k,
-        censored_likelihood(distribution, x, cut),
-        complete,
-        censored_distance(distribution, x, cut),
-    )
-
-
-def _parameters(distribution: Distribution) -> dict[str, object]:
-    return {f.name: getattr(distribution, f.name) for f in fields(distribution) if f.init}
