@@ -21,7 +21,7 @@ from spn.core.net.names import get_statement
 from spn.core.source import Source, Span
 from spn.lang.arithmetic import Scalar, to_scalar
 from spn.lang.build import Builder, Instantiation
-from spn.lang.distributions import is_distribution
+from spn.lang.distribution_types import is_distribution
 from spn.lang.elaborate import fold_model
 from spn.lang.evaluate import Frame, ModelTooLargeError, Value
 from spn.lang.expand import Expander, Wiring, declares_timer
