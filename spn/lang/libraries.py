@@ -7,8 +7,9 @@ from dataclasses import dataclass, field
 
 from spn.core.errors import ModelError, SpnError
 from spn.core.source import Source, Span, position
+from spn.lang.declarations import declare
 from spn.lang.include import MAX_IMPORTS, Reader, resolve_includes
-from spn.lang.scope import Module, Report, declare
+from spn.lang.scope import Module, Report
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import quoted
 from spn.lang.syntax.parse import parse
