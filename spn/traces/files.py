@@ -6,13 +6,15 @@ Files are read in chunks, so that neither a large trace nor a gzip bomb exhausts
 from __future__ import annotations
 
 import codecs
+import gzip
 import hashlib
 import os
 import re
 import tarfile
 import zlib
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
+from io import BytesIO
 from itertools import chain
 from pathlib import Path
 from typing import IO
@@ -213,46 +215,30 @@ def _read_chunks(path: Path, display_path: str, digest: hashlib._Hash) -> Iterat
         ) from None
 
 
-def _decompress(chunks: Iterable[bytes], path: str) -> Iterator[bytes]:
-    """Decompress gzip members in bounded chunks, allowing only zeros as padding."""
-    decompressor = zlib.decompressobj(31)
-    begun = False
+def _decompress(chunks: Iterator[bytes], path: str) -> Iterator[bytes]:
+    """Decompress gzip members in bounded chunks."""
     try:
-        for chunk in chunks:
-            data = chunk
-            while data:
-                if decompressor.eof:
-                    data = data.lstrip(b"\0")
-                    decompressor = zlib.decompressobj(31)
-                    begun = False
-                    continue
-                begun = True
-                yield decompressor.decompress(data, CHUNK)
-                data = (
-                    decompressor.unused_data if decompressor.eof else decompressor.unconsumed_tail
-                )
-    except zlib.error as error:
-        raise make_damage_error(path, "gzip file", str(error), "copy or record it again") from None
-    if begun and not decompressor.eof:
-        raise make_damage_error(path, "gzip file", "it is truncated", "copy or record it again")
+        with gzip.GzipFile(fileobj=_Stream(chunks), mode="rb") as file:  # type: ignore[call-overload]  # only read() is used
+            while chunk := file.read(CHUNK):
+                yield chunk
+    except (EOFError, gzip.BadGzipFile, zlib.error) as error:
+        reason = "it is truncated" if isinstance(error, EOFError) else error
+        raise make_damage_error(path, "gzip file", reason, "copy or record it again") from None
 
 
 class _Stream:
-    """Minimal forward-only file object for ``tarfile``."""
+    """Minimal forward-only file object for ``gzip`` and ``tarfile``."""
 
     def __init__(self, chunks: Iterator[bytes]) -> None:
         self._chunks = chunks
-        self._rest = b""
+        self._current = BytesIO()
 
     def read(self, size: int) -> bytes:
-        parts = [self._rest]
-        missing = size - len(self._rest)
-        while missing > 0 and (chunk := next(self._chunks, None)) is not None:
-            parts.append(chunk)
-            missing -= len(chunk)
-        data = b"".join(parts)
-        self._rest = data[size:]
-        return data[:size]
+        data = self._current.read(size)
+        while len(data) < size and (chunk := next(self._chunks, None)) is not None:
+            self._current = BytesIO(chunk)
+            data += self._current.read(size - len(data))
+        return data
 
 
 def _members(archive: Source) -> Iterator[Source]:

@@ -87,6 +87,13 @@ def test_gzip_is_seen_by_its_content(tmp_path: Path) -> None:
     assert len(read(plain)) == len(read(members)) == 3
 
 
+def test_zeros_after_gzip_data_may_span_chunks(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("spn.traces.files.CHUNK", 100)
+    path = tmp_path / "trace.json.gz"
+    path.write_bytes(gzip.compress(json.dumps({"traceEvents": TWO_STEPS}).encode()) + bytes(512))
+    assert len(read(path)) == 3
+
+
 @pytest.mark.parametrize("before", ["[", '{"traceEvents": ['])
 def test_a_torn_last_event_is_left_out_and_counted(tmp_path: Path, before: str) -> None:
     text = before + ",".join(json.dumps(e) for e in TWO_STEPS)
