@@ -657,7 +657,7 @@ class Inference:
     def _average(self, node: ast.Call, argument: ast.Argument) -> Type | None:
         given = argument.given
         if given and given.text in self.scope.values and given.text not in self.scope.transitions:
-            from spn.lang.syntax.errors import explain_condition
+            from spn.lang.syntax.errors.queries import explain_condition
 
             call = node.span.source.text[node.span.start : node.span.end]
             arguments = call[call.index("(") + 1 : call.rindex(")")]

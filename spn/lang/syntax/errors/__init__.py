@@ -1,0 +1,1 @@
+"""Diagnostics for common syntax errors. `explain` applies the rules that the other modules hold."""
