@@ -36,6 +36,33 @@ def test_diagnostics_match_golden_file(title: str) -> None:
     assert render_diagnostics(MODELS[title]) == _entries("syntax_errors.txt")[title]
 
 
+@pytest.mark.parametrize(
+    "model",
+    [
+        "place p = (if i == 1 then 1 else 0)",
+        "place p = if (i == 1) then 1 else 0",
+        "place p = if(i == 1 then 1 else 0)",
+        "place p = if(i == 1, 1)",
+        "for i in 1..2 { place p[i] = if i == 1 then 1 else 0 }",
+        "param d : time =\n  if n > 1 then 1 s\n  else 2 s\nplace p",
+        "timed t : a -> b ~ exp(rate = if #a > 1 then 1/s else 2/s)",
+        "timed t : (if n > 1 then 1 else 2)*a -> b ~ det(1 s)",
+    ],
+)
+def test_a_malformed_conditional_gets_one_error_with_its_form(model: str) -> None:
+    text = render_diagnostics(model)
+    assert "a conditional is written `if(condition, a, b)`" in text
+    assert text.count("error[") == 1
+
+
+@pytest.mark.parametrize(
+    "model",
+    ["if n > 1 then place p", "if (n > 1 then 1) { place p }", "place p =\nif n > 1 { place q }"],
+)
+def test_a_block_is_not_taken_for_a_conditional(model: str) -> None:
+    assert "a conditional" not in render_diagnostics(model)
+
+
 def test_golden_file_has_no_stale_entries() -> None:
     assert list(_entries("syntax_errors.txt")) == list(MODELS)
 

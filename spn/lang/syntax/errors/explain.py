@@ -41,6 +41,7 @@ RULES: tuple[Callable[[ErrorContext], Diagnostic | None], ...] = (
     notation.diagnose_comment,
     notation.diagnose_unclosed_bracket,
     notation.diagnose_marks,
+    notation.diagnose_conditional,
     queries.diagnose_conditional_measure,
     notation.diagnose_unit_after_expression,
     notation.diagnose_decimal,

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
+
 from spn.core.errors import Diagnostic
 from spn.core.expr.units import UNITS
 from spn.core.source import Span
@@ -13,7 +15,7 @@ from spn.lang.syntax.errors.context import (
     in_arcs,
 )
 from spn.lang.syntax.keywords import AFTER_ARCS, RESERVED
-from spn.lang.syntax.scan import Tok, open_braces
+from spn.lang.syntax.scan import Tok, open_braces, tokens
 
 
 def diagnose_unclosed_text(m: ErrorContext) -> Diagnostic | None:
@@ -111,6 +113,34 @@ _SPELLINGS = {
     "“": '"',
     "”": '"',
 }
+
+
+def diagnose_conditional(m: ErrorContext) -> Diagnostic | None:
+    """Diagnose ``if … then … else …`` in an expression, and ``if(…)`` without both values."""
+    word = _find_conditional(m)
+    if word is None:
+        return None
+    message = "a conditional is written `if(condition, a, b)`"
+    return m.error("E0101", message, "for instance if(n > 1, 2 s, 1 s)", m.at(word))
+
+
+def _find_conditional(m: ErrorContext) -> Tok | None:
+    """Return the ``if`` of an expression that lacks its parenthesis or a comma at the error."""
+    if m.last.text == "if" and m.expected == {"LPAR"}:
+        # At the start of a line, it may begin a block after an incomplete statement.
+        words = (t.text for t in tokens(m.source.text, m.last.end))
+        is_block = m.last.first and next((x for x in words if x in ("{", "then")), "") == "{"
+        return None if is_block else m.last
+    opened: list[Tok] = []  # the token before each open bracket
+    for previous, token in pairwise(m.before):
+        if token.text in ("(", "["):
+            opened.append(previous)
+        elif token.text in (")", "]") and opened:
+            opened.pop()
+    # After a number, `then` is read as a unit.
+    ends_argument = m.token.text in (")", "then", "else") or m.last.text == "then"
+    is_inside = opened and opened[-1].text == "if" and opened[-1] is not m.before[0]
+    return opened[-1] if is_inside and "COMMA" in m.expected and ends_argument else None
 
 
 def diagnose_unit_after_expression(m: ErrorContext) -> Diagnostic | None:
