@@ -43,7 +43,7 @@ MARGINS = {
 }
 KNOWN_MISSES = {
     "scaling series, with small runs": pytest.mark.xfail(
-        reason="1.56 points above the baseline since the scaling loss is fitted; see validation.md",
+        reason="1.56 points above the baseline, because the scaling loss is fitted",
         raises=AssertionError,
         strict=True,
     )

@@ -12,9 +12,9 @@ Each stays a control if its terms are multiplied by a *weight* that is known bef
 length of a queue as the weight, the controls explain most of the noise in that length. With the
 condition that the next failure is fatal, they explain nearly all the noise in a time to failure.
 
-``plan`` chooses the controls, in a large net for its ``bottlenecks``. For a rare event, ``triggers`` finds the weights and ``hazards`` tabulates
-the hazard. :mod:`spn.kernels.controls` accumulates the controls, and ``regression`` subtracts them.
-They never change a trajectory.
+``plan`` chooses the controls, in a large net for its ``bottlenecks``. For a rare event, ``triggers``
+finds the weights and ``hazards`` tabulates the hazard. :mod:`spn.kernels.controls` accumulates the
+controls, and ``regression`` subtracts them. They never change a trajectory.
 
 References
 ----------
