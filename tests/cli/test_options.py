@@ -52,6 +52,7 @@ PRINTED_BY = {
     "solvers/auto/preview": "solve",
     "solvers/auto/selection": "solve compare sensitivity",
     "solvers/verification/prove": "prove",
+    "solvers/verification/allowances": SOLVING,
     "solvers/verification/verdicts": SOLVING,
     "structural/summary_format": "structure",
     "traces": "trace fit predict",
@@ -60,6 +61,7 @@ PRINTED_BY = {
     "viz/diagram": "draw",
     "viz/server": "play watch",
     "viz/tokengame": "play",
+    "simulation/common_random_numbers.py": "compare sensitivity",
 }
 MODES = [
     "check mm1k.spn", "check --explain E0705",
