@@ -243,6 +243,8 @@ class Profile:
     logged_rates : dict
         The median ``tokens`` and ``samples`` per second that a log or table states, each as a list
         with a value for every such column.
+    logged_batch : float
+        The global batch that a log states, or 0.
     machine_devices : int
         The GPUs of the recorded machine, or 0 if unknown.
     process_devices, process_replicas : int
@@ -286,6 +288,7 @@ class Profile:
     lacks_size: bool = False
     timers: dict[int, Timers] = field(default_factory=dict)
     logged_rates: dict[str, list[float]] = field(default_factory=dict)
+    logged_batch: float = 0
     machine_devices: int = 0
     process_devices: int = 1
     process_replicas: int = 1

@@ -59,6 +59,7 @@ def read_logged_job(
         lacks_size=not (table.is_local or has_layout or _shows_size(trace)),
         timers=timers,
         logged_rates=about.get("rates", {}),
+        logged_batch=about.get("global_batch", 0),
         source=f"{count(len(steps), 'step')} from {about.get('matched', format_sum(table.operations))}",
         notes=tuple(warnings),
     )

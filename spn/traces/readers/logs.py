@@ -102,6 +102,7 @@ def read(source: Source, options: Options) -> Trace:
         table.problem(MIXED_SIZES, mixture)
     about = {"matched": str(chosen), "rates": _read_rates(chosen), **run}
     about["timers"] = read_parts(chosen, breakdowns)
+    about["global_batch"] = chosen.lines[-1].batch if chosen.lines[-1].batch_is_global else 0
     about["excludes_waiting"] = excludes_waiting(breakdowns)
     origin = Origin(
         path=source.path, format="training log", events=n_lines, sha256=source.sha256, about=about

@@ -18,7 +18,7 @@ from itertools import islice
 from statistics import median
 from typing import Any
 
-from spn.core.errors import ModelError, require, suggest
+from spn.core.errors import ModelError, SpnError, require, suggest
 from spn.core.formatting import count
 from spn.core.immutable import immutable
 from spn.core.keywords import check_keywords, convert_mapping
@@ -280,7 +280,7 @@ def _require_recorded_batch(inputs: Inputs) -> None:
 
 
 def _match_logged_rate(inputs: Inputs) -> Inputs:
-    """Check the given batch against the tokens or samples per second that a log states.
+    """Check the given batch against the global batch, or the rate of samples, that a log states.
 
     A log of 524,000 tokens/s and steps of 1 s has 512 samples of 1,024 tokens in a step. With a batch
     of 64, the user has to say whether 8 passes or 8 workers account for them. If the accumulation
@@ -300,6 +300,9 @@ def _match_logged_rate(inputs: Inputs) -> Inputs:
         if size
         for rate in job.logged_rates.get(unit, [])
     ]
+    stated = 0 if terms.counts_tokens or logged else job.logged_batch
+    if stated > 0:
+        logged = [(stated, stated / step_time, "samples")]
 
     def is_logged(global_batch: float) -> bool:
         # The rate may be that of the whole job, of a replica or of a device.
@@ -319,6 +322,8 @@ def _match_logged_rate(inputs: Inputs) -> Inputs:
         return _divide_among_passes(inputs, job, passes)
     samples, rate, unit = max(logged)
     implied = global_batch * passes
+    if stated > 0:
+        raise _explain_other_batch(job, terms.batch, implied)
     message = (
         f"{job.path} states {rate:,.0f} {unit}/s, or {samples:,.3g} samples per step. That is "
         f"{samples / implied:.2g} times the {implied:,g} that the given batch implies on "
@@ -329,6 +334,22 @@ def _match_logged_rate(inputs: Inputs) -> Inputs:
         "step as -p accumulation=N. If the log leaves out padding, give the mean length as -p sequence=N"
     )
     raise make_job_error(message, help=help)
+
+
+def _explain_other_batch(job: Profile, batch: float, implied: float) -> SpnError:
+    """Return the error for a log whose global batch is not the one that the given values imply."""
+    message = (
+        f"{job.path} states a global batch of {job.logged_batch:,g}, but the given values imply "
+        f"{implied:,g} on {count(job.devices, 'device')}"
+    )
+    passes = job.logged_batch / (batch * job.replicas)
+    help = "give the batch of one device and pass, and the devices of the logged run as --layout data=N"
+    if passes.is_integer():
+        help = (
+            f"give -p global_batch={job.logged_batch:.0f} if more workers will share that batch, or "
+            f"-p accumulation={passes:.0f} if each will keep its passes"
+        )
+    return make_job_error(message, help=help)
 
 
 def _read_sources(
