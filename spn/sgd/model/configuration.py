@@ -291,11 +291,25 @@ def _resolve_given(inputs: Inputs, mechanism: Mechanism, devices: int) -> Inputs
     """Return inputs whose ``params`` hold rows 1 to 3 of the table, for one worker of the model."""
     inputs = inputs.specialise(mechanism, devices)
     job = inputs.job
+    if job and _may_hide_overlap(job) and _overlaps_by_layer(mechanism):
+        inputs = inputs.with_defaults({"layers": COARSE_LAYERS})
     if inputs.settings.layers is not None and not (job and job.has_layers):
         inputs = replace(inputs, coarse=True)  # A log has no layers to merge, so use equal ones.
     if job and is_traced_bucket(job, inputs.settings):
         inputs = inputs.with_params({"bucket": job.settings["bucket"]})
     return inputs.group_devices()
+
+
+def _may_hide_overlap(job: Profile) -> bool:
+    """Return whether a job is known only by whole steps, with no timer of its communication."""
+    is_timed = any(timers.communication for timers in job.timers.values())
+    return bool(job.logged_workers) and not (job.has_layers or job.link or is_timed)
+
+
+def _overlaps_by_layer(mechanism: Mechanism) -> bool:
+    """Return whether a mechanism needs several layers to hide any transfer, and states no number."""
+    can_overlap = mechanism.traits & {Trait.BUCKETS, Trait.SHARDED_PARAMETERS}
+    return bool(can_overlap) and "layers" not in mechanism.own_declarations
 
 
 def _describe_cluster(inputs: Inputs) -> dict[str, Setting]:
@@ -333,8 +347,8 @@ def _choose_defaults(inputs: Inputs, model: Mechanism) -> dict[str, Setting]:
     if job is None:
         # The library's example time of an update must not be added to the user's step.
         defaults |= {"update": 0, "apply": "det(update)", "spread": SPREAD}
-        if model.traits & {Trait.BUCKETS, Trait.SHARDED_PARAMETERS}:
-            defaults["layers"] = COARSE_LAYERS  # With one layer, no transfer would be hidden.
+        if _overlaps_by_layer(model):
+            defaults["layers"] = COARSE_LAYERS
         if "microbatches" in model.parameters and inputs.terms.hidden_bytes:
             # A stage of a pipeline sends the hidden state of one micro-batch to the next stage.
             passes = inputs.get_count("accumulation")
