@@ -15,7 +15,7 @@ from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.formatting import join_names, quantity
 from spn.core.immutable import immutable
 from spn.core.keywords import convert_mapping, list_names
-from spn.core.model import Model
+from spn.core.model import Model, Parameter
 from spn.core.result_table import MODEL, REQUIREMENTS, ResultTable, Row
 from spn.experiments import derived
 from spn.experiments.crossover import add_crossovers, add_thresholds
@@ -288,7 +288,7 @@ def run_comparison(
         points, caveats = grid_points(models, grid, params, is_shared=not analyses.x)
         analyses.check(points, context)
         loaded = first_models(points)
-        caveats += [*_describe_differences(loaded, grid), *_describe_sweeps(loaded)]
+        caveats += [*_describe_differences(loaded, points, grid), *_describe_sweeps(loaded)]
         question = _Question.read(analyses, points, loaded.values(), measure)
         points, measure, is_time = _select_measure(points, loaded, question.measure, analyses)
         caveats += _describe_missing_properties(points, analyses)
@@ -362,14 +362,21 @@ def first_models(points: list[Point]) -> dict[str, Model]:
     return models
 
 
-def _describe_differences(models: Mapping[str, Model], grid: Grid) -> list[str]:
-    """Return a caveat if parameters that all models have, and that are not varied, differ."""
+def _describe_differences(
+    models: Mapping[str, Model], points: list[Point], grid: Grid
+) -> list[str]:
+    """Return a caveat if parameters that all models have, and that are not varied, differ.
+
+    A default may follow a varied parameter, so the values at the last point count too.
+    """
+    last = first_models(points[::-1]) if grid and len(models) > 1 else models
     values = [
         {
-            p.name: p.word or quantity(p.value, NUMBER if model.unitless else p.dimension)
-            for p in model.parameters
+            p.name: " to ".join(dict.fromkeys(_format_parameter(model, x) for x in (p, later)))
+            for p, later in zip(model.parameters, last[name].parameters, strict=False)
+            if p.name == later.name
         }
-        for model in models.values()
+        for name, model in models.items()
     ]
     differing = [
         f"{name} ({', '.join(own[name] for own in values)})"
@@ -379,6 +386,10 @@ def _describe_differences(models: Mapping[str, Model], grid: Grid) -> list[str]:
         and len({own[name] for own in values}) > 1
     ]
     return [f"the models differ in {join_names(differing)}"] if differing else []
+
+
+def _format_parameter(model: Model, p: Parameter) -> str:
+    return p.word or quantity(p.value, NUMBER if model.unitless else p.dimension)
 
 
 def _describe_routes(models: Mapping[str, Model]) -> Iterator[str]:

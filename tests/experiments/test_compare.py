@@ -258,3 +258,11 @@ def test_too_many_points_are_refused_at_once(grid):
     model = spn.parse("param x : count = 1  param y : count = 1  timed t : -> ~ det((x + y) * 1 s)")
     with pytest.raises(spn.ModelError, match="limit of 100,000"):
         spn.sweep(model, grid)
+
+
+def test_a_default_that_follows_the_grid_is_listed_if_it_differs():
+    text = """param n : count = 2  param k : count = {}  place p = n
+        timed t : p -> p ~ exp(mean = 1 s) servers k  measure x = throughput(t)"""
+    models = {"fixed": spn.parse(text.format(2)), "half": spn.parse(text.format("n div 2"))}
+    summary = spn.compare(models, {"n": [4, 16]}, n_jobs=1).summary
+    assert "Note that the models differ in k (2, 2 to 8)." in summary
