@@ -30,11 +30,13 @@ from spn.core.measure import (
 )
 from spn.proofs.constant_measures import prove_fresh, prove_value_at_firings
 from spn.simulation.control import Control
+from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.assessment import Assessment
+from spn.simulation.estimators.convergence.events import find_unfired
 from spn.simulation.estimators.convergence.facts import RULE_OF_THREE
 from spn.simulation.estimators.estimands import Estimands
 from spn.simulation.estimators.intervals import Interval, unobserved_rate_bound
-from spn.simulation.estimators.samples import Outcome
+from spn.simulation.estimators.samples import Outcome, sum_activity
 from spn.simulation.estimators.value_ranges import ValueRanges, find_other_value
 
 # The following values are judgements, of which only the order of magnitude matters.
@@ -99,6 +101,8 @@ class ConstantRewards:
                 self.assessment.unseen[name] = unseen
                 error = self._bound_unseen_error(sample, name, unseen)
                 self.assessment.intervals[name] = interval.with_width(error)
+            elif interval.half_width == 0 and interval.magnitude > 0:
+                self._allow_for_imbalance(sample, measure, constants)
         elif sample.exposure and constants:
             # One term may be missing, as in throughput(serve) - 1e8 * throughput(drop).
             missing = {
@@ -111,6 +115,29 @@ class ConstantRewards:
             if missing:
                 error = self._estimate_missing_effect(sample, name, missing)
                 self.assessment.allow_for_bias(name, error)
+
+    def _allow_for_imbalance(
+        self, sample: Outcome, measure: Measure, constants: Mapping[Reward, float]
+    ) -> None:
+        """Widen the interval of throughputs that cancel exactly, if a transition has yet to fire.
+
+        ``1 - throughput(accept) / throughput(start)`` is 0 until the first job is dropped.
+        """
+        rewards = measure_rewards(measure.body, self.model.net)
+        rates = tuple(x for x in rewards if isinstance(x, FiringRate) and x not in constants)
+        if not (sample.batches and len(rates) == len(rewards)):
+            return
+        facts = self.estimands.facts
+        firings = sum_activity(sample)[0][Counter.FIRINGS]
+        unfired = (facts.net.transitions[i].name for i in find_unfired(facts, firings))
+        if any(
+            measure.name in facts.affected(("transition", t)) and self.may_vary(FiringRate(t), 0)
+            for t in unfired
+        ):
+            error = max(self._bound_unseen_error(sample, measure.name, [x]) for x in rates)
+            interval = self.assessment.intervals[measure.name]
+            self.assessment.intervals[measure.name] = interval.with_width(error)
+            self.assessment.unseen[measure.name] = rates
 
     def may_hide_variation(self, reward: Reward, value: float | None, interval: Interval) -> bool:
         """Return whether a reward may yet change a measure that looks exact or undefined.

@@ -598,3 +598,25 @@ def test_the_timeouts_of_a_queue_are_not_a_cycle_of_jobs(load):
     """)
     result = spn.simulate(model, seed=1, precise_for=["wait"], max_firings=2_000_000)
     assert result["dropped"] > 0 and result.converged, result.notes
+
+
+def test_throughputs_that_cancel_until_a_rare_firing_are_not_exact() -> None:
+    """One job in 100,000 is dropped, by a transition that the measure does not name."""
+    model = spn.parse("""units none  place idle = 1, done, checked
+        timed work : idle -> done ~ exp(mean = 1)
+        timed check : done -> checked ~ exp(mean = 1)
+        immediate keep : checked -> idle when #slow == 0
+        immediate drop : checked -> idle when #slow > 0
+        place calm = 1, slow
+        timed stall : calm -> slow ~ det(1e7)  timed recover : slow -> calm ~ det(100)
+        measure lost = 1 - throughput(keep) / throughput(check)""")
+    estimate = spn.simulate(model, seed=1, max_firings=1e5).measures["lost"]
+    assert estimate.value == 0 and estimate.high >= 1e-5
+
+
+def test_workers_that_meet_only_in_groups_drift_apart_slowly() -> None:
+    """A separately written simulator gives 5.186 ± 0.006 steps/s. Short runs give 5.08."""
+    model = spn.load("sgd/k_async.spn", workers=4)
+    for seed in (2, 3):
+        estimate = spn.simulate(model, seed=seed, precise_for=["steps"]).measures["steps"]
+        assert abs(estimate.value - 5.186) <= 2 * estimate.error < 0.11

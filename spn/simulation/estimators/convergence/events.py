@@ -233,16 +233,21 @@ def extrapolate_firings(facts: NetFacts, counters: Floats, replications: int) ->
     return np.asarray(firings)
 
 
-def list_unfired(facts: NetFacts, firings: Floats) -> list[str]:
-    """Return the transitions that never fired, although they may be able to affect a measure."""
+def find_unfired(facts: NetFacts, firings: Floats) -> list[int]:
+    """Return the transitions that never fired, although their arcs may allow it."""
     unfired = set(np.flatnonzero(facts.pool(firings) == 0).tolist())
     if unfired:
         unfired &= facts.graph.potentially_firable(initial_marking(facts.net))
         # The engines do not count the immediate firings that lead to the first tangible marking.
         unfired &= facts.graph.find_firable_after_start()
+    return sorted(unfired)
+
+
+def list_unfired(facts: NetFacts, firings: Floats) -> list[str]:
+    """Name the transitions that never fired, although they may be able to affect a measure."""
     family_firings = np.bincount(facts.families, firings)
     names = []
-    for i in sorted(unfired):
+    for i in find_unfired(facts, firings):
         name = facts.net.transitions[i].name
         if facts.affected(("transition", name)):
             names.append(name if family_firings[facts.families[i]] else facts.family_name(i))

@@ -28,6 +28,8 @@ from spn.simulation.estimators.convergence.facts import (
 )
 from spn.structural.incidence import constant
 
+MIN_GROUPS = 1.5  # between one group and two
+
 
 def check_renewals(
     facts: NetFacts, counters: Floats, duration: float, runs: int
@@ -78,7 +80,11 @@ def check_diffusion(
         return
     workers = max(2, round(clocks[family].sum()))
     # Workers that meet at a barrier start together in the steady state too.
-    if not any(_is_barrier(t, workers) for t in facts.net.transitions):
+    per_cycle = np.bincount(facts.families, firings)[facts.families] * period / runs[0].duration
+    if not any(
+        _is_barrier(t, workers) and not _joins_only_some(t, jobs, per_cycle[i])
+        for i, t in enumerate(facts.net.transitions)
+    ):
         message = (
             f"the jobs of {facts.family_name(busiest)} start together and drift apart very slowly; "
             "set a horizon, or give the delays more variance"
@@ -92,6 +98,14 @@ def _count_cohort(facts: NetFacts, runs: Sequence[Activity], i: int) -> float:
     index = place_index(facts.net)
     inputs = [index[arc.place] for arc in facts.timed[i].arcs if arc.kind is ArcKind.INPUT]
     return max(1.0, float(min(max_tokens[inputs], default=1.0)))
+
+
+def _joins_only_some(barrier: Transition, jobs: int, per_cycle: float) -> bool:
+    """Return whether a barrier forms groups of the jobs, which still drift against each other.
+
+    Its family then fires once for each group in a cycle. With two groups, it takes half of the jobs.
+    """
+    return per_cycle > MIN_GROUPS and MIN_GROUPS * count_inputs(barrier) < jobs
 
 
 def _is_barrier(transition: Transition, jobs: int) -> bool:
