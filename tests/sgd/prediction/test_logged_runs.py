@@ -216,3 +216,26 @@ def test_gain_from_a_logged_wait_states_its_conditions(tmp_path, workers):
     text = " ".join(str(predict(write_timed(tmp_path, 8, data=0.5), workers, **RING)).split())
     assert "whether the device works during that wait" in text
     assert ("the network is as assumed" in text) == (workers != 8)
+
+
+JOB = {"size": "1 GB", "per_node": 8, "bandwidth": "25 Gbit/s", "batch": 4}
+
+
+def test_the_global_batch_of_a_log_must_agree_with_the_given_values(tmp_path):
+    lines = [MEGATRON.format(i=i) + " global batch size: 512 |" for i in range(1, 30)]
+    log = write(tmp_path, lines, 8)
+    with pytest.raises(spn.SpnError, match=r"global_batch=512 .* accumulation=16"):
+        spn.predict(log, workers=8, params=JOB, seed=1)
+    for answer in ({"global_batch": 512}, {"accumulation": 16}):
+        (row,) = spn.predict(log, workers=8, params=JOB | answer, seed=1).to_dict()["rows"]
+        assert row["samples_per_second"] == pytest.approx(512 / 0.8, rel=0.02)
+
+
+def test_two_logs_do_not_blame_the_link_within_a_node(tmp_path):
+    """Passes of 0.6 s hide 0.36 s of a ring all-reduce that takes 0.67 s at 90 % of the rate."""
+    logs = [
+        write(tmp_path, [f"step {i} | step_time {seconds} s" for i in range(1, 30)], workers)
+        for workers, seconds in ((8, 0.6), (16, 0.91))
+    ]
+    (row,) = spn.predict(logs, workers=1, params=JOB, seed=1).to_dict()["rows"]
+    assert row["step_time"] == pytest.approx(0.6, rel=0.05)
