@@ -28,7 +28,7 @@ from spn.traces.readers.log_formats import (
 )
 from spn.traces.readers.log_parts import PartLine, excludes_waiting, find_breakdown, read_parts
 from spn.traces.readers.log_series import PATTERN_HELP, Line, Series, choose_series
-from spn.traces.readers.log_sizes import describe_run
+from spn.traces.readers.log_sizes import describe_run, is_remark
 from spn.traces.readers.log_text import clean_lines
 from spn.traces.records import MIXED_SIZES, NO_TIME, Kind, Layer, Origin, Trace
 from spn.traces.table import Marks, Table, finish
@@ -150,7 +150,8 @@ def _collect(lines: Iterable[str], pattern: re.Pattern[str] | None, unit: str = 
     position = -1
     for position, text in enumerate(clean_lines(lines)):
         lower = text.lower()
-        facts.update(position, text, lower)
+        if not is_remark(lower):
+            facts.update(position, text, lower)
         breakdowns += find_breakdown(position, lower)
         is_bar = False
         if pattern or _KEYWORD.search(lower):
