@@ -328,3 +328,33 @@ def test_running_mean_of_a_loader_that_stalls_every_fourth_step(tmp_path):
     )
     (path := tmp_path / "train.log").write_text("\n".join(lines))
     assert spn.read_trace(path).duration_ns.mean() / 1e9 == pytest.approx(0.4, rel=0.01)
+
+
+def write_rates(has_clock):
+    """Four workers with 128 samples each take 0.25 s per step."""
+    lines = [f"step {20 * i} loss 6.8 throughput 2048.0 img/s" for i in range(1, 12)]
+    return [f"{stamp(5 * i)} {x}" for i, x in enumerate(lines)] if has_clock else lines
+
+
+@pytest.mark.parametrize(
+    ("header", "options"),
+    [("world_size=4 batch_size=128", {}), ("batch_size=128", {"layout": {"data": 4}})],
+)
+def test_batch_of_unknown_scope_is_asked(read, header, options):
+    lines = [header, *write_rates(has_clock=False)]
+    question = r"(?s)of one worker or of all 4\?.*'global batch size: 512'.*--measured 4=0.0625s"
+    with pytest.raises(spn.DataError, match=question):
+        read(lines, **options)
+    assert read(["global batch size: 512", *lines], **options).step_time == pytest.approx(0.25)
+
+
+@pytest.mark.parametrize("batch", [128, 512])
+def test_clock_decides_the_scope_of_a_batch(read, batch):
+    job = read([f"world_size=4 batch_size={batch}", *write_rates(has_clock=True)])
+    assert job.step_time == pytest.approx(0.25)
+    assert not any("per device" in warning for warning in job.warnings)
+
+
+def test_batch_of_one_worker_is_global(read):
+    job = read(["world_size=1 batch_size=512", *write_rates(has_clock=False)])
+    assert job.step_time == pytest.approx(0.25)

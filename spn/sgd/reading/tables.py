@@ -24,6 +24,7 @@ from spn.sgd.job.profile import Profile, Timers
 from spn.sgd.job.slow_steps import find_level_change, is_smoothed
 from spn.sgd.job.steps import NS, MeasuredStep
 from spn.sgd.reading.groups import Groups
+from spn.traces.readers.log_series import OpenBatch
 from spn.traces.records import MIXED_SIZES, Origin, Trace
 from spn.traces.table_steps import Run, TableSteps, format_sum
 from spn.traces.tables.checks import GROUP_RATIO
@@ -49,6 +50,9 @@ def read_logged_job(
         groups = Groups(world=None, degrees={"tensor": devices, "data": workers})
     if groups.degrees:
         workers = groups.complete().devices
+    replicas = groups.complete().data if groups.degrees else workers
+    if "open_batch" in about and replicas > 1:
+        raise OpenBatch(*about["open_batch"]).ask(trace.path, replicas)
     smaller_runs = {size: own.step for size, own in timers.items()}
     if steps and not table.is_local:
         timers[workers] = _average_timers(trace, table.runs)

@@ -10,7 +10,7 @@ from typing import NamedTuple
 import numpy as np
 
 from spn.core.arrays import Flags, Floats
-from spn.core.errors import DataError, make_error
+from spn.core.errors import DataError, SpnError, make_error
 from spn.core.formatting import count, format_time
 from spn.traces.labels import UNITS
 from spn.traces.readers.log_facts import Facts
@@ -72,6 +72,29 @@ class Line(NamedTuple):
         return seconds if numbers.keys() & DURATIONS else math.nan
 
 
+class OpenBatch(NamedTuple):
+    """A batch size of unknown scope, and the step time that it gives with the logged rate."""
+
+    size: float
+    seconds: float
+
+    def ask(self, path: str, workers: int) -> SpnError:
+        """Return the error (E0806) for a run with several workers, in which the scope matters."""
+        total = self.size * workers
+        return make_error(
+            DataError,
+            "E0806",
+            f"is the batch size {self.size:.0f} in {path} that of one worker or of all {workers}?",
+            notes=[
+                f"a step takes {format_time(self.seconds * workers)} if the batch is of one worker "
+                f"and the rate of all, and {format_time(self.seconds)} if both are of all or of one"
+            ],
+            help=f"begin the log with the line 'global batch size: {total:.0f}' or 'global batch "
+            f"size: {self.size:.0f}'; if the rate is that of one worker, give --measured "
+            f"{workers}={self.seconds:.4g}s instead of the log",
+        )
+
+
 class Series:
     """The lines of one timer and rank.
 
@@ -121,6 +144,8 @@ class Series:
         self.is_confirmed = self.clock.is_confirmed and self.is_numbered
         self.is_overruled = self.clock.seconds is not None and self.has_steps
         self.question = self._find_question()
+        if self.clock.is_confirmed:
+            self.problems.pop(_PER_DEVICE, None)
         self._check_counters()
         self._check_spacing()
 
@@ -169,6 +194,12 @@ class Series:
         self.problems.pop(_PER_DEVICE, None)
         self._report(CLOCK_WINS, str(self.clock))
 
+    def find_open_batch(self) -> OpenBatch | None:
+        """Return the batch size on which the times rest, if it may be that of one worker."""
+        if _PER_DEVICE not in self.problems:
+            return None
+        return OpenBatch(self.first.batch, float(self.median))
+
     def _check_spacing(self) -> None:
         if self.timer.label.is_mean:
             self._report(_SMOOTHED)
@@ -196,7 +227,9 @@ class Series:
         values = np.array([line.read_seconds() for line in self.lines])
         if np.isnan(values).all():
             return self._time_by_clock(clock) if self.is_numbered else values
-        if "samples" in fields and not self.first.batch_is_global:
+        # The rate of tf_cnn_benchmarks is that of one worker, like its batch size.
+        is_open = not self.first.batch_is_global and self.timer.name != "tf_cnn_benchmarks"
+        if "samples" in fields and is_open:
             self._report(_PER_DEVICE, f"{self.first.batch:g}")
         if "clock" in fields:  # A bar's rate includes an evaluation that has just ended.
             return self._drop_pauses(values)

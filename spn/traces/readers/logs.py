@@ -101,6 +101,10 @@ def read(source: Source, options: Options) -> Trace:
     if mixture:
         table.problem(MIXED_SIZES, mixture)
     about = {"matched": str(chosen), "rates": _read_rates(chosen), **run}
+    if batch := chosen.find_open_batch():
+        if run["workers"] > 1:
+            raise batch.ask(source.path, run["workers"])
+        about["open_batch"] = list(batch)  # The user may yet give the number of workers.
     about["timers"] = read_parts(chosen, breakdowns)
     about["global_batch"] = chosen.lines[-1].batch if chosen.lines[-1].batch_is_global else 0
     about["excludes_waiting"] = excludes_waiting(breakdowns)
