@@ -1,5 +1,7 @@
 """Logs as people pass them on: within a message, wrapped, or copied from a terminal."""
 
+import textwrap
+
 import pytest
 
 import spn
@@ -55,3 +57,70 @@ def test_phrase_does_not_override_the_total(write, total):
     with pytest.raises(DataError, match=r"line 1 states 64 devices, and line 2 states 8"):
         spn.read_profile(path)
     assert spn.read_profile(path, layout={"data": 8}).logged_workers == 8
+
+
+# The first line of each log is warm-up, and the others have a mean of 5.36 s.
+TIMES = [7863.4, *[5357.5, 5362.5] * 5]
+LOGS = {
+    "Megatron": [
+        f" iteration {10 * i:8}/   50000 | consumed samples: {5120 * i:12} | elapsed time per "
+        f"iteration (ms): {ms} | learning rate: 1.2E-05 | global batch size:   512 |"
+        for i, ms in enumerate(TIMES, 1)
+    ],
+    "named": [
+        f"INFO epoch 0 step {20 * i}/300 loss 6.833 lr 0.1000 grad_norm 2.113 scale 1024 "
+        f"step_time {ms / 1e3:.4f}s memory 12.5 GB"
+        for i, ms in enumerate(TIMES, 1)
+    ],
+}
+WRAPS = {
+    "fold": lambda line, width: [line[i : i + width] for i in range(0, len(line), width)],
+    "terminal": lambda line, width: [piece.rstrip() for piece in WRAPS["fold"](line, width)],
+    "mail": lambda line, width: [f"> {piece}" for piece in textwrap.wrap(line, width)],
+}
+
+
+@pytest.mark.parametrize("wrap", WRAPS)
+@pytest.mark.parametrize("log", LOGS)
+def test_wrapped_log_gives_the_clean_result(write, log, wrap):
+    for width in range(60, 111):
+        lines = [piece for line in LOGS[log] for piece in WRAPS[wrap](line, width)]
+        job = spn.read_profile(write(["world size: 8", *lines]))
+        assert (len(job.steps), job.step_time) == (10, pytest.approx(5.36)), width
+
+
+def test_wrapped_log_keeps_its_line_numbers(write):
+    lines = [piece for line in LOGS["Megatron"] for piece in WRAPS["fold"](line, 100)]
+    with pytest.raises(DataError, match="line 1 states 8 devices, and line 24 states 4"):
+        spn.read_profile(write(["world size: 8", *lines, "world size: 4", *lines]))
+
+
+@pytest.mark.parametrize(
+    ("between", "every"),
+    [
+        ([], 1),
+        (["memory: 12 GB"], 1),
+        (["2026-03-02 09:00:00 memory: 12 GB"], 1),
+        (["=" * 68, "12 GB in use"], 1),
+        (["300 img/s in the evaluation"], 4),
+    ],
+)
+@pytest.mark.parametrize("end", ["step_time 0.25 s", "step_time_ms 250"])
+def test_lines_of_equal_length_stay_apart(write, between, every, end):
+    lines = []
+    for i in range(10, 30):
+        lines += [f"step {i} | loss 2.500 | lr 0.00100 | grad norm 2.113 | {end}"]
+        lines += between * (i % every == 0)
+    job = spn.read_profile(write(lines))
+    assert (len(job.steps), job.step_time) == (20, pytest.approx(0.25))
+
+
+def test_wrapped_mesh_states_no_size(write):
+    mesh = ["Building device mesh with parallelism: pp=1, dp_replicate=1,", "dp_shard=8, tp=1"]
+    assert spn.read_profile(write([*mesh, *STEPS])).lacks_size
+
+
+def test_prefix_of_a_launcher_continues_no_number(write):
+    step = "0: step {} | loss 2.500 | lr 0.00100 | grad norm 2.113 | step_time_ms 250"
+    lines = [line for i in range(10, 30) for line in (step.format(i), "0: memory 12 GB")]
+    assert spn.read_profile(write(lines)).step_time == pytest.approx(0.25)

@@ -86,6 +86,8 @@ def find_statements(position: int, lower: str) -> Iterator[Statement]:
 def _read_mesh(mesh: re.Match[str]) -> dict[str, int]:
     """Return the sizes in torchtitan's description of its devices. Experts add no devices."""
     if mesh[1]:
+        if "tp=" not in mesh[1]:  # The line was wrapped before its last axis.
+            return {}
         pairs = re.findall(r"(\w+)=([1-9]\d{0,5})\b", mesh[1])
     else:
         pairs = list(zip(re.findall(r"\w+", mesh[2]), re.findall(r"\d+", mesh[3]), strict=False))

@@ -30,6 +30,7 @@ from spn.traces.readers.log_parts import PartLine, excludes_waiting, find_breakd
 from spn.traces.readers.log_series import PATTERN_HELP, Line, Series, choose_series
 from spn.traces.readers.log_sizes import describe_run, is_remark
 from spn.traces.readers.log_text import clean_lines
+from spn.traces.readers.log_wraps import unwrap_lines
 from spn.traces.records import MIXED_SIZES, NO_TIME, Kind, Layer, Origin, Trace
 from spn.traces.table import Marks, Table, finish
 from spn.traces.tables.columns import parse_unit
@@ -152,7 +153,7 @@ def _collect(lines: Iterable[str], pattern: re.Pattern[str] | None, unit: str = 
     facts = Facts()
     breakdowns: list[PartLine] = []
     position = -1
-    for position, text in enumerate(clean_lines(lines)):
+    for position, text in enumerate(clean_lines(unwrap_lines(lines, pattern))):
         lower = text.lower()
         if not is_remark(lower):
             facts.update(position, text, lower)
