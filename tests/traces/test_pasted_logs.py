@@ -124,3 +124,13 @@ def test_prefix_of_a_launcher_continues_no_number(write):
     step = "0: step {} | loss 2.500 | lr 0.00100 | grad norm 2.113 | step_time_ms 250"
     lines = [line for i in range(10, 30) for line in (step.format(i), "0: memory 12 GB")]
     assert spn.read_profile(write(lines)).step_time == pytest.approx(0.25)
+
+
+@pytest.mark.parametrize(
+    ("header", "rate", "option"),
+    [(LAUNCH, " 1.65it/s", "8=1.65it/s"), ("Running training", " 2.50s/it", "WORKERS=2.50s")],
+)
+def test_last_state_of_a_bar_suggests_its_rate(write, header, rate, option):
+    lines = [header, "{'loss': 3.08}", f"  3%|#   | 160/5000 [01:57<49:00, {rate}]"]
+    with pytest.raises(DataError, match=f"(?s)E0803.*--measured {option} instead"):
+        spn.read_profile(write(lines))

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from spn.core.errors import DataError, make_error
+from spn.core.errors import DataError, SpnError, make_error
 from spn.traces.errors import make_content_error, make_meaning_error
 from spn.traces.files import Options, Source, decode_head
 from spn.traces.labels import UNITS, WORK_RATE
@@ -127,8 +127,30 @@ def _list_series(groups: Groups, facts: Facts, path: str, *, has_pattern: bool) 
             "samples after a line such as 'global batch size: 256'"
         )
         message = f"{path} contains no step times"
+        bars = [s for s in candidates if "clock" in s.first.fields and s.valid.any()]
+        if bars:
+            raise _refuse_bar(max(bars, key=lambda s: s.first.position).lines[-1], facts, path)
         raise make_error(DataError, "E0803", message, notes=[example], help=help)
     return usable
+
+
+def _refuse_bar(line: Line, facts: Facts, path: str) -> SpnError:
+    """Return the error for the last state of a bar, which is all that a terminal keeps.
+
+    Its rate is smoothed over an unknown span, which may include the start or an evaluation.
+    """
+    fields = line.fields
+    rate = f"{fields['rate']}it/s" if "rate" in fields else fields["time"] + fields["unit"]
+    run, _ = describe_run(facts.sizes, {0}, np.array([line.position]))
+    workers = run["workers"] if run["states_size"] else "WORKERS"
+    return make_error(
+        DataError,
+        "E0803",
+        f"{path} has only one state of a progress bar, and no other step times",
+        notes=[f"line {line.position + 1}: {line.text[:200]}"],
+        help=f"if that is the usual rate of the training, give --measured {workers}={rate} instead "
+        "of the log; otherwise write the job's output to a file, with 2>&1",
+    )
 
 
 def _read_rates(series: Series) -> dict[str, list[float]]:
