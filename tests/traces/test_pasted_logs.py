@@ -134,3 +134,12 @@ def test_last_state_of_a_bar_suggests_its_rate(write, header, rate, option):
     lines = [header, "{'loss': 3.08}", f"  3%|#   | 160/5000 [01:57<49:00, {rate}]"]
     with pytest.raises(DataError, match=f"(?s)E0803.*--measured {option} instead"):
         spn.read_profile(write(lines))
+
+
+@pytest.mark.parametrize(
+    ("option", "words"), [("nnodes", "1 node"), ("nproc_per_node", "1 device per node")]
+)
+def test_size_of_one_is_singular(write, option, words):
+    lines = [f"torchrun --{option} 1", *STEPS, f"torchrun --{option} 2", *STEPS]
+    with pytest.raises(DataError, match=f"line 1 states {words}, and"):
+        spn.read_profile(write(lines))

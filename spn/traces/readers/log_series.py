@@ -302,7 +302,7 @@ class Series:
             return ""
         if self.clock.seconds is not None and not self.has_steps and self.timer.name != "pattern":
             return (
-                f"{self.clock.stated:.4g} s per step is logged, but the lines are "
+                f"the logged figures imply {self.clock.stated:.4g} s per step, but the lines are "
                 f"{self.clock.elapsed:.4g} s apart, and the steps between them are unknown: give "
                 "a --pattern with {step} to use the timestamps, or one with {time} or {rate} to "
                 "use the logged value"

@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 
 from spn.core.arrays import Ints
+from spn.core.formatting import count
 from spn.core.grouping import group_pairs
 
 # The words before a size, in lower case. A `world` is the whole run, whereas `gpus` may be those of
@@ -191,10 +192,11 @@ def _find_conflict(statements: Sequence[Statement], steps: Ints, devices: int) -
 
 
 def _name_both(*statements: Statement) -> str:
-    nouns = {"nodes": "nodes", "per_node": "devices per node"}
-    nouns |= {kind: f"{kind}-parallel ranks" for kind in ("data", *_AXES.values())}
     first, second = sorted(statements)
+    nouns = {kind: f"{kind}-parallel rank" for kind in ("data", *_AXES.values())}
+    size = count(first.size, "node" if first.kind == "nodes" else nouns.get(first.kind, "device"))
+    scope = " per node" if first.kind == "per_node" else ""
     return (
-        f"line {first.position + 1} states {first.size} {nouns.get(first.kind, 'devices')}, and "
+        f"line {first.position + 1} states {size}{scope}, and "
         f"line {second.position + 1} states {second.size}"
     )

@@ -77,7 +77,7 @@ class ClockCheck(NamedTuple):
     elapsed: float = math.nan
 
     def __str__(self) -> str:
-        return f"{self.stated:.4g} s is logged, but {self.elapsed:.4g} s pass per step"
+        return f"the logged figures imply a mean of {self.stated:.4g} s, but {self.elapsed:.4g} s pass per step"
 
 
 def find_resolution(clock: Floats) -> float:

@@ -391,6 +391,7 @@ def test_log_pattern_is_checked_against_timestamps(tmp_path: Path) -> None:
     trace = read(path, pattern="#{step} {time}{unit}")
     assert trace.duration_ns.tolist() == [1_500_000_000] * 5
     assert "3 s pass per step" in trace.problems[0].example
+    assert "the logged figures imply a mean of" in trace.problems[0].example
     assert trace.origin.about["matched"].endswith("#0 1,500ms")
     assert read(path, pattern="#{step}").duration_ns.tolist() == [3 * 10**9] * 4
     for pattern in ("(", "ms", "(?P<time>ms)", "loss {time}", "(?P<tme>1)", "{time}(?P<unit>m)"):
