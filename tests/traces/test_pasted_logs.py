@@ -76,6 +76,7 @@ LOGS = {
 WRAPS = {
     "fold": lambda line, width: [line[i : i + width] for i in range(0, len(line), width)],
     "terminal": lambda line, width: [piece.rstrip() for piece in WRAPS["fold"](line, width)],
+    "padded": lambda line, width: [piece.ljust(120) for piece in WRAPS["fold"](line, width)],
     "mail": lambda line, width: [f"> {piece}" for piece in textwrap.wrap(line, width)],
 }
 

@@ -45,7 +45,6 @@ class _Wrap(NamedTuple):
 
     width: int
     at_spaces: bool
-    keeps_spaces: bool  # at the end of a line
     starts: frozenset[str] = frozenset()
 
     def is_full(self, line: str, following: str) -> bool:
@@ -53,10 +52,8 @@ class _Wrap(NamedTuple):
         if not self.width // 2 < len(line) <= self.width + _SLACK * self.at_spaces:
             return False
         word = _unquote(following).lstrip().partition(" ")[0]
-        room = self.width - len(line)
-        if self.at_spaces or not self.keeps_spaces:
-            # The spaces at the break are lost, and a number may have been padded with several.
-            room -= _SLACK if word[:1].isdigit() else not self.at_spaces
+        # The spaces at the break are lost, and a number may have been padded with several.
+        room = self.width - len(line) - (_SLACK if word[:1].isdigit() else not self.at_spaces)
         fits = room > len(word) * self.at_spaces
         return bool(word) and not fits and not _FILLER.search(line[-200:])
 
@@ -90,7 +87,7 @@ class _Wrap(NamedTuple):
 
 def unwrap_lines(lines: Iterable[str], pattern: re.Pattern[str] | None) -> Iterator[str]:
     """Yield the original lines. An empty one replaces each continuation, to keep the numbering."""
-    rest = iter(lines)
+    rest = map(str.rstrip, lines)  # Terminals both add and drop spaces at the end of a line.
     head = list(islice(rest, EXAMINED_LINES))
     wrap = _find_wrap(head, pattern)
     if wrap is None:
@@ -109,10 +106,9 @@ def _find_wrap(lines: Sequence[str], pattern: re.Pattern[str] | None) -> _Wrap |
     longer = sum(times for n, times in lengths.items() if n > width + _SLACK)
     if not MIN_WIDTH <= width < MAX_LINE_LENGTH or longer > MIN_CASES:
         return None
-    keeps_spaces = any(line.endswith(" ") for line in lines if len(line) == width)
     found = {}
     for at_spaces in (False, True):
-        wrap = _Wrap(width, at_spaces, keeps_spaces)
+        wrap = _Wrap(width, at_spaces)
         starts = [line for before, line in pairwise(["", *lines]) if not wrap.is_full(before, line)]
         wrap = wrap._replace(starts=frozenset(map(_outline_start, starts)))
         groups = list(wrap.group(lines))
