@@ -126,10 +126,17 @@ class Files(Resolver, Reader):
         fitted = fit_file(self._find(file), **keywords)
         self.sample_sizes.append(fitted.distribution.sample_size)
         if self.bootstrap_seed is not None:
+            from spn.traces.fitting.inputs import select_durations
             from spn.traces.fitting.resample import refit_resampled
 
-            seconds = [float(x) for x in self.samples(file, options)]
-            fitted = replace(fitted, distribution=refit_resampled(fitted, seconds))
+            # The other options of fit(…) do not concern the reader.
+            names = (*FILE_OPTIONS["empirical"], "censored")
+            reading = {k: v for k, v in options.items() if k in names}
+            name = reading.pop("name", None)
+            mark = reading.pop("mark", None)
+            selected = select_durations(self._find(file), name, mark, reading)
+            rows = self._select(file, selected.durations)
+            fitted = replace(fitted, distribution=refit_resampled(fitted, selected, rows))
         return Fitted(
             distribution=fitted.distribution,
             description=fitted.describe(),
@@ -166,8 +173,7 @@ class Files(Resolver, Reader):
         from spn.traces.fitting.clean import outlier_warnings
         from spn.traces.fitting.inputs import durations, has_one_duration, read_named
 
-        # The other options of fit(…) do not concern the reader.
-        reading = {k: v for k, v in options.items() if k in FILE_OPTIONS["empirical"]}
+        reading = dict(options)
         name = reading.pop("name", None)
         mark = reading.pop("mark", None)
         trace, name = read_named(self._find(file), name, reading)

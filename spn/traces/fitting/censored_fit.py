@@ -11,6 +11,7 @@ from dataclasses import replace
 import numpy as np
 
 from spn.core.arrays import Flags, Floats
+from spn.core.distributions.base import Distribution
 from spn.core.errors import DataError, make_error
 from spn.traces.fitting.candidates import (
     MAX_KS,
@@ -103,6 +104,11 @@ def _match_kaplan_meier(fitted: Fit, x: Floats, cut: Flags) -> Fit:
     if mismatch := compare_with_sample(fitted.distribution, sample):
         reason = f"{fitted.family} does not reproduce the sample: {mismatch}"
         warning = f"{reason}; the Kaplan-Meier distribution is used"
+        if unobserved_share(x, cut):
+            warning += (
+                ", and censored durations with too few longer ones are assumed to end as the tail "
+                f"of that {fitted.family} does"
+            )
         fitted = replace(
             fitted,
             distribution=estimate,
@@ -121,7 +127,21 @@ def _match_kaplan_meier(fitted: Fit, x: Floats, cut: Flags) -> Fit:
         parameters=get_parameters(distribution),
         mean=distribution.mean(),
         cv=distribution.cv(),
+        matches_mean=not mismatch,
     )
+
+
+def refit_censored(fitted: Fit, x: Floats, cut: Flags) -> Distribution:
+    """Repeat a fit on other positive durations without choosing again, or raise ValueError."""
+    if cut.all():
+        raise ValueError("all durations drawn are censored")
+    if fitted.family == "empirical":
+        best, _ = prefer_simplest(list(fitted.alternatives), fitted.criterion)
+        return complete_kaplan_meier(x, cut, estimate_censored(best.family, x, cut))
+    model = estimate_censored(fitted.family, x, cut)
+    if fitted.matches_mean:
+        return match_mean(model, complete_kaplan_meier(x, cut, model).mean())
+    return model
 
 
 def _check_censored_fit(chosen: Alternative, x: Floats, cut: Flags, kind: str) -> list[str]:

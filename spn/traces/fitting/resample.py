@@ -8,14 +8,16 @@ from dataclasses import fields
 
 import numpy as np
 
-from spn.core.arrays import Floats, Ints
+from spn.core.arrays import Flags, Floats, Ints
 from spn.core.distributions.base import Distribution
 from spn.core.errors import DataError, make_error
 from spn.core.immutable import immutable
+from spn.traces.fitting.censored_fit import refit_censored
 from spn.traces.fitting.clean import validate_durations
 from spn.traces.fitting.families import ESTIMATED
 from spn.traces.fitting.goodness_of_fit import grid_of, spread_ties
 from spn.traces.fitting.independence import Independence, in_blocks, independence, length_of_blocks
+from spn.traces.fitting.inputs import Selection
 from spn.traces.fitting.maxima import match_mean
 from spn.traces.fitting.method_of_moments import by_moments
 from spn.traces.fitting.options import NOT_BY_LIKELIHOOD
@@ -118,8 +120,8 @@ def bootstrap(
         raise make_error(
             DataError,
             "E0812",
-            "a fit of censored durations cannot be bootstrapped",
-            help="fit complete durations",
+            "there are no intervals for the parameters of a fit to censored durations",
+            help="read them with fit(…) in a model, and solve it with -O uncertainty=200",
         )
     if (
         isinstance(replicates, bool)
@@ -175,34 +177,39 @@ def resample_indices(values: Floats, seed: Sequence[int]) -> Ints:
     return in_blocks(n, _block_length(test, n), np.random.default_rng([*seed, n]))
 
 
-def refit_resampled(fitted: Fit, durations: Sequence[float]) -> Distribution:
-    """Refit to a bootstrap sample, or raise DataError (E0812)."""
+def refit_resampled(fitted: Fit, selected: Selection, rows: Ints) -> Distribution:
+    """Refit to some rows of a sample, each with its censoring flag, or raise DataError (E0812)."""
+    cut = None if selected.censored is None else selected.censored[rows]
     try:
-        if fitted.censored:
-            raise ValueError("the durations are censored")
-        return refit_sample(fitted, np.asarray(durations))
+        return refit_sample(fitted, selected.durations[rows], cut)
     except ValueError as error:
-        raise make_error(DataError, "E0812", f"cannot fit a bootstrap sample: {error}") from None
+        message = f"cannot fit a bootstrap sample: {error}"
+        raise make_error(DataError, "E0812", message, help="record more durations") from None
 
 
-def refit_sample(fitted: Fit, x: Floats) -> Distribution:
+def refit_sample(fitted: Fit, x: Floats, cut: Flags | None = None) -> Distribution:
     """Fit the same family and order to a new sample, or raise ValueError.
 
-    Zeros are dropped unless the original fit has a point mass at zero.
+    `cut` marks the censored durations. Zeros are dropped unless the original fit has a point mass
+    at zero.
     """
     from spn.core.distributions.mixture import Mixture
 
+    cut = np.zeros(len(x), dtype=bool) if cut is None else cut
+    positive = x > 0
     if not fitted.zeros:
-        return _refit_positive(fitted, fitted.distribution, x[x > 0])
+        return _refit_positive(fitted, fitted.distribution, x[positive], cut[positive])
     assert isinstance(fitted.distribution, Mixture)
-    if not (x > 0).any():
+    if not positive.any():
         raise ValueError("all durations drawn are 0")
-    tail = _refit_positive(fitted, fitted.distribution.parts[-1][1], x[x > 0])
-    zeros = float((x == 0).mean())
+    tail = _refit_positive(fitted, fitted.distribution.parts[-1][1], x[positive], cut[positive])
+    zeros = float((x[positive | ~cut] == 0).mean())  # A duration censored at 0 says nothing.
     return Mixture(parts=((zeros, fitted.distribution.parts[0][1]), (1 - zeros, tail)))
 
 
-def _refit_positive(fitted: Fit, distribution: Distribution, x: Floats) -> Distribution:
+def _refit_positive(fitted: Fit, distribution: Distribution, x: Floats, cut: Flags) -> Distribution:
+    if fitted.censored:
+        return refit_censored(fitted, x, cut)
     if fitted.family in NOT_BY_LIKELIHOOD:
         return fit(x, fitted.family, samples=0).distribution
     if fitted.method == "moments":

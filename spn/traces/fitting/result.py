@@ -234,8 +234,10 @@ class Fit(Tabular):
         remarks = [self.source] if self.source else []
         remarks += (f"{n:,} {kind}" for n, kind in kinds if n)
         origin = f" ({', '.join(remarks)})" if remarks else ""
+        # The moments of a censored sample are unknown.
+        link = ". The distribution has" if self.censored else ", with"
         yield (
-            f"It describes {count(self.n, 'duration')}{origin}, with a mean of "
+            f"It describes {count(self.n, 'duration')}{origin}{link} a mean of "
             f"{quantity(self.mean, TIME, 4)} and a coefficient of variation (cv) of {number(self.cv, 3)}."
         )
         if verbose or not self.hourly_rates:

@@ -25,6 +25,7 @@ from spn.traces.tables.columns import MAX_TIME_NS, Column, make_unit_error
 from spn.traces.tables.notation import (
     AMOUNT,
     CLOCK,
+    LOWER_BOUND,
     MISSING,
     NUMBER,
     SPACES,
@@ -39,6 +40,7 @@ MAX_PRECISE_NS = 2.0**45  # smaller doubles resolve 0.01 ns
 _AMBIGUOUS = re.compile(r"[1-9]\d{0,2}[.,]\d{3}")
 _GROUPS = str.maketrans("−", "-", SPACES)
 _RANGE = re.compile(r"[\[(]?[\d.]+ ?\w* ?(-|–|to|,) ?\d")
+_CUT_SHORT = re.compile(r"(?i)timed?[ _-]?out|\d ?\w*\+$")
 _MIN_WORKING_DAYS = 10  # cells, which calendar days would give with a probability of 3 ** -10
 _ISO_PART = re.compile(r"([\d.,]+)([WDHMS])")
 _MARKS = {"point": ".", "comma": ","}
@@ -227,7 +229,13 @@ class _DurationReader:
                 total = sum(Decimal(n) * unit for n, unit in zip(numbers, units, strict=True))
                 return Decimal(-total if text[0] == "-" else total)
         help = "write a number, or a duration such as 594 ms or 00:03:59, or leave the cell empty"
-        if _RANGE.match(text):
+        if LOWER_BOUND.fullmatch(text) or _CUT_SHORT.search(text):
+            # Without the longest durations, the rest would give too short a fit.
+            help = (
+                "if it was cut short, write how long it had lasted, and mark such rows with "
+                f"{advise_option('censored', 'COLUMN=VALUE')}"
+            )
+        elif _RANGE.match(text):
             help = "for a histogram, write the middle of each bin"
         raise self.series.make_error(row, "is not a duration", help)
 

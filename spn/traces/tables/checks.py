@@ -8,7 +8,7 @@ from collections.abc import Mapping
 
 import numpy as np
 
-from spn.core.arrays import Floats
+from spn.core.arrays import Flags, Floats
 from spn.core.grouping import group_pairs
 from spn.core.shell import quote
 from spn.traces.errors import advise_option, make_meaning_error
@@ -76,7 +76,9 @@ def _has_frequencies(sample: Sample, column: Column) -> bool:
     return bool(is_rising and (counts % 1 == 0).all() and np.ptp(counts) and sample.rank is None)
 
 
-def check_rows(sample: Sample, duration: Column, roles: Roles, seconds: Floats) -> float:
+def check_rows(
+    sample: Sample, duration: Column, roles: Roles, seconds: Floats, censored: Flags
+) -> float:
     """Report unequal or censored rows, given the seconds in each row of the sample.
 
     Returns the factor by which the table's clock corrects the rows as times of whole steps, or 1.
@@ -98,7 +100,8 @@ def check_rows(sample: Sample, duration: Column, roles: Roles, seconds: Floats) 
     operations = set(sample.texts[roles.operation]) if roles.operation else set()
     factor = 1.0
     if not (doubt or len(seconds) < 2 or roles.bytes or len(operations) > 1):
-        report_groups(labels, seconds, roles.rank, sheet.report)
+        # Other columns may mark the censored rows too, as an HTTP code does.
+        report_groups(labels, np.where(censored, np.nan, seconds), roles.rank, sheet.report)
         if roles.step:
             doubt, factor = _check_steps(sample, duration, roles.step, seconds)
     if doubt and "column" not in sheet.options:

@@ -25,6 +25,7 @@ NUMBER = re.compile(
 _UNIT = "|".join(sorted(CELL_UNITS, key=len, reverse=True))
 AMOUNT = re.compile(rf"(?i)({DIGITS})\s*({_UNIT})(?![a-z])\.?")
 _AMOUNTS = re.compile(rf"(?i)-?(?:{DIGITS}\s*(?:{_UNIT})(?![a-z])\.?[\s,]*)++")
+LOWER_BOUND = re.compile(r"(?:>=?|≥)\s*(\d.*)")
 # Years and months have no fixed length.
 ISO_DURATION = re.compile(
     r"(?i)-?P(?=T?\d)(?:0Y)?(?:0M)?(?:\d+W)?(?:\d+D)?(?:T(?:\d+(?:[.,]\d+)?[HMS])+)?"

@@ -20,18 +20,18 @@ from spn.traces.readers.log_parts import Parts, classify_part, combine_parts
 from spn.traces.records import CHANGING_RATE, NO_TIME, ZERO_DURATION, Kind, Layer, Origin, Trace
 from spn.traces.table import Table
 from spn.traces.tables.cells import Series, find_mark, parse_floats, parse_integers, parse_numbers
-from spn.traces.tables.checks import TRUE, check_counts, check_rows
+from spn.traces.tables.censoring import find_censoring, parse_flags, require_bounds, strip_bounds
+from spn.traces.tables.checks import check_counts, check_rows
 from spn.traces.tables.columns import Column, find_column
 from spn.traces.tables.meaning import Meaning, Reading, find_meaning
 from spn.traces.tables.notation import MISSING, is_number
 from spn.traces.tables.roles import Roles, Sample, find_roles, find_work_rates
-from spn.traces.tables.selection import load_columns, make_matcher, parse_condition, select_rows
+from spn.traces.tables.selection import load_columns, select_rows
 from spn.traces.tables.sheet import Report, Sheet
 from spn.traces.tables.steps import with_ranks_and_steps
 from spn.traces.tables.times import Loaded, Times, read_times
 
 MAX_COUNTED = 20_000_000  # durations in a table of frequencies
-_FALSE = ("0", "0.0", "f", "false", "n", "no")
 
 
 def build_trace(sheet: Sheet, table: Table, format_: str, digest: Callable[[], str]) -> Trace:
@@ -47,21 +47,26 @@ def build_trace(sheet: Sheet, table: Table, format_: str, digest: Callable[[], s
     meaning = find_meaning(sample)
     roles = find_roles(sample, meaning.columns)
     counts = _find_counts(sample)
-    censored, relation, value = _find_censoring(sample)
+    censored, relation, value = find_censoring(sample)
     if meaning.reading is Reading.CELLS:
         check_counts(sample, meaning.columns, roles)
     used = [*meaning.columns, *roles.list_columns(), *filter(None, (counts, censored))]
     timers = _find_timers(sample, meaning)
     loaded = load_columns(sample.sheet, [*used, *timers])
+    flags = np.zeros(len(loaded[used[0]].texts), dtype=bool)
+    if censored:
+        flags = parse_flags(loaded[censored], relation, value)
+        loaded |= {column: strip_bounds(loaded[column], flags) for column in meaning.columns}
     times = read_times(sample, meaning, roles, loaded)
-    about = _describe(sample, meaning, roles, times)
+    require_bounds(meaning, loaded, times, flags)
+    about = _describe(sample, meaning, roles, times, flags)
     if counts:
         times = _repeat_rows(times, meaning, loaded[counts])
     rows = np.repeat(times.rows, times.durations.shape[1])
     about["timers"] = _read_timers(timers, loaded, rows)
     if censored:
-        about["censored"] = _parse_flags(loaded[censored], relation, value)[rows]
-    ranks, about["positions"] = _read_ranks(roles, loaded, len(loaded[used[0]].texts))
+        about["censored"] = flags[rows]
+    ranks, about["positions"] = _read_ranks(roles, loaded, len(flags))
     _add_records(table, sample, meaning, roles, loaded, times)
     step = roles.step if meaning.reading is not Reading.ARRIVALS else None
     steps = parse_integers(loaded[step].texts)[rows] if step else np.full(len(rows), -1)
@@ -72,17 +77,6 @@ def build_trace(sheet: Sheet, table: Table, format_: str, digest: Callable[[], s
 def _find_counts(sample: Sample) -> Column | None:
     name = sample.sheet.options.get("counts", "1")
     return None if name == "1" else find_column(sample.header, name, sample.sheet.path)
-
-
-def _find_censoring(sample: Sample) -> tuple[Column | None, str, str]:
-    """Return the column of censored rows, and the relation and value if a condition marks them."""
-    text = sample.sheet.options.get("censored")
-    if text is None:
-        return None, "", ""
-    name, relation, value = parse_condition(text) if "=" in text else (text, "", "")
-    if relation in ("<=", ">="):
-        raise make_meaning_error(f"censored takes = or !=, got {text!r}")
-    return find_column(sample.header, name, sample.sheet.path), relation, value
 
 
 def _find_timers(sample: Sample, meaning: Meaning) -> dict[Column, tuple[str, int]]:
@@ -109,7 +103,9 @@ def _read_timers(timers: dict[Column, tuple[str, int]], loaded: Loaded, rows: In
     return combine_parts(parts, np.arange(len(rows))) if parts else {}
 
 
-def _describe(sample: Sample, meaning: Meaning, roles: Roles, times: Times) -> dict[str, Any]:
+def _describe(
+    sample: Sample, meaning: Meaning, roles: Roles, times: Times, censored: Flags
+) -> dict[str, Any]:
     """Check the rows, and return the metadata of the trace."""
     report = sample.sheet.report
     clock_factor = 1.0
@@ -117,7 +113,9 @@ def _describe(sample: Sample, meaning: Meaning, roles: Roles, times: Times) -> d
         first = times.durations[: len(sample.sheet.sample)]
         seconds = np.full(len(sample.sheet.sample), np.nan)  # The last row may have been a total.
         seconds[: len(first)] = np.where(first == NO_TIME, np.nan, first / 1e9).sum(axis=1)
-        clock_factor = check_rows(sample, meaning.columns[0], roles, seconds)
+        clock_factor = check_rows(
+            sample, meaning.columns[0], roles, seconds, censored[: len(seconds)]
+        )
     workers = sample.count_workers()
     about = {
         "workers": workers or 1,
@@ -177,23 +175,6 @@ def shuffle_counted(series: Series) -> Ints:
     # Sorted durations would be reported as dependent.
     rows = np.repeat(np.arange(len(counts)), counts.astype(np.int64))
     return np.random.default_rng(0).permutation(rows)
-
-
-def _parse_flags(series: Series, relation: str, value: str) -> Flags:
-    if relation:
-        marked = np.array(list(map(make_matcher(relation, value), series.texts)))
-        if not marked.any():
-            problem = f"no row of {series.sheet.path} has {series.column.text}{relation}{value}"
-            raise make_meaning_error(
-                problem, help="name a value that marks a duration as cut short"
-            )
-        return marked
-    flags = {text: bool(TRUE.fullmatch(text)) for text in set(series.texts)}
-    for row, text in enumerate(series.texts):
-        if not (flags[text] or text.lower() in _FALSE):
-            help = f"mark durations that were cut short with 1, or name their value, as in {series.column.text}=VALUE"
-            raise series.make_error(row, "is neither 0 nor 1", help)
-    return np.array([flags[text] for text in series.texts], dtype=bool)
 
 
 def _read_ranks(roles: Roles, loaded: Loaded, count: int) -> tuple[Ints, dict[int, Position]]:

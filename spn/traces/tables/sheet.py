@@ -12,6 +12,7 @@ from spn.traces.errors import make_meaning_error
 from spn.traces.files import Options
 from spn.traces.labels import CELL_UNITS, is_index
 from spn.traces.tables.columns import OPERATION_COLUMNS, is_known_column
+from spn.traces.tables.footer import MAX_FOOTER, STATISTIC, TOTAL, find_footer
 from spn.traces.tables.notation import MISSING, is_number, is_value
 
 Row = tuple[int, list[str]]  # line number and cells
@@ -22,14 +23,8 @@ EXAMINED_ROWS = 20_000  # from which the meaning of the columns is inferred
 TABLE_OPTIONS = ("column", "unit", "where", "counts", "dates", "decimal", "sheet")
 _CHOICES = {"dates": ("dmy", "mdy", "ymd"), "decimal": ("point", "comma")}
 _CLEAR_RUN = 3  # rows of data that show that the row above them is a header
-_TOTAL = re.compile(r"(?i)((grand |sub)?totals?|sum|overall)( time| duration)?:?")
-_STATISTIC = re.compile(
-    r"(?i)(mean|average|avg|median|min(imum)?|max(imum)?|st\.?d\.? ?(d?ev)?|count|\d\d%|"
-    r"p(25|50|75|90|95|99))( time| duration)?:?"
-)
-_SUMMARY = re.compile(r"(?i)((grand )?totals?|sum|mean|average|avg|median)\b")  # and further words
 _ANY_SUMMARY = re.compile(
-    "|".join(form.pattern.removeprefix("(?i)") for form in (_TOTAL, _STATISTIC, _SUMMARY)), re.I
+    "|".join(form.pattern.removeprefix("(?i)") for form in (TOTAL, STATISTIC)), re.I
 )
 _UNIT_CELL = re.compile(r"[\[(]?(?:in )?(.*?)[\])]?")
 _CLOCK_UNIT = re.compile(r"h*:?m+(:s+)?")
@@ -200,16 +195,29 @@ class _RowCleaner:
             and {name.lower() for name in self.titles}.isdisjoint(OPERATION_COLUMNS)
             and not self.has_names
         )
-        self.are_all_labelled = all(labels[: len(labels) // 2 + 1])
-        # Pump P50 is no median.
-        self.has_statistics = not {"p1", "p01", "p10"} & {label.lower() for label in labels}
 
-    def clean(self, rows: Iterable[Row]) -> Iterator[Row]:
+    def clean(self, rows: Iterator[Row]) -> Iterator[Row]:
+        # The last rows are held back, with enough data above them to compare a footer with.
+        size = TOP_ROWS + MAX_FOOTER
+        last = list(islice(rows, size))
+        while following := list(islice(rows, size)):
+            last += following
+            yield from self._filter(last[:-size])
+            del last[:-size]
+        padded = [(line, self._pad(cells)) for line, cells in last]
+        start = find_footer(padded, self.titles[self.margin :], self.path)
+        yield from self._filter(last[:start])
+        for row in last[start:]:
+            self._leave_out("summary row", *row)
+
+    def _pad(self, cells: list[str]) -> list[str]:
+        return (cells + [""] * self.width)[self.margin : self.width]
+
+    def _filter(self, rows: Iterable[Row]) -> Iterator[Row]:
         width = self.width
         has_values = not self.has_names
         has_plain_names = not (self.margin or self.is_numbered)
         doubtful = {"", *(cells[0] for cells in self.above)}
-        held: list[Row] = []  # These are summaries, if no row of data follows.
         for row in rows:
             line, cells = row
             label = cells[0]
@@ -223,29 +231,9 @@ class _RowCleaner:
                     and not _ANY_SUMMARY.match(label)
                 )
             ):
-                kept = row
+                yield row
             elif self._keeps(line, cells):
-                kept = line, (cells + [""] * width)[self.margin : width]
-                if self.has_labels and self._may_be_summary(kept[1]):
-                    held.append(kept)
-                    continue
-            else:
-                continue
-            if held:
-                yield from held
-                held.clear()
-            yield kept
-        for row in held:
-            self._leave_out("summary row", *row)
-
-    def _may_be_summary(self, cells: list[str]) -> bool:
-        """Check the label of a row. A customer may also be called Max."""
-        if not cells[0]:
-            words = [text for text in cells if text and not is_value(text)]
-            return self.are_all_labelled and all(map(_SUMMARY.match, words))
-        return bool(
-            _SUMMARY.match(cells[0]) or (self.has_statistics and _STATISTIC.fullmatch(cells[0]))
-        )
+                yield line, self._pad(cells)
 
     def _keeps(self, line: int, cells: list[str]) -> bool:
         if cells in self.above:
@@ -263,7 +251,7 @@ class _RowCleaner:
             )
             help = "name every column, and put a cell that contains the separator in double quotes"
             raise self._make_error(line, problem, help)
-        is_summary = _TOTAL.fullmatch(label) or (not self.has_names and _STATISTIC.fullmatch(label))
+        is_summary = TOTAL.fullmatch(label) or (not self.has_names and STATISTIC.fullmatch(label))
         if self.has_labels and is_word and (self.is_numbered or is_summary):
             return self._leave_out("summary row", line, cells)
         return len(cells) >= self.least or self._leave_out("incomplete row", line, cells)

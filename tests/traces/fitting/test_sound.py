@@ -387,6 +387,48 @@ def test_censored_durations_with_a_slow_mode() -> None:
     assert "are censored" in count and "this tail is assumed" in tail
 
 
+def test_report_says_what_censored_data_do_not_show() -> None:
+    rng = RNG(7)
+    x = rng.lognormal(np.log(0.08), 0.45, 1000) * np.where(rng.random(1000) < 0.07, 8, 1)
+    chosen = fit(np.minimum(x, 1), censored=x > 1)
+    assert chosen.family == "empirical"
+    assert "assumed to end as the tail of that lognormal does" in str(chosen.warnings)
+    named = fit(np.minimum(x, 1), "lognormal", censored=x > 1)
+    assert "censored). The distribution has a mean of" in str(list(named.blocks()))
+
+
+def resample_censored(folder: Path, x: Floats, limit: float, family: str, n: int) -> Floats:
+    """Return the mean of a model's fit, followed by those of n bootstrap replicates."""
+    rows = (f">{limit},1" if value > limit else f"{value},0" for value in x)
+    (folder / "t.csv").write_text("\n".join(["wait_s,cut", *rows]))
+    text = f'timed t : -> ~ fit("t.csv", censored = "cut", family = "{family}")'
+    model = spn.parse(text, base=folder)
+    models = [model, *map(model.text_definition.resample, range(n))]
+    return np.array([m.net.transitions[0].distribution.mean() for m in models])
+
+
+def test_censored_durations_are_resampled_with_their_flags(tmp_path: Path) -> None:
+    """The exponential mean has a relative standard error of 1 / sqrt(complete durations).
+
+    The tolerances are four standard errors of the mean and the deviation of 200 replicates.
+    """
+    x = RNG(21).exponential(1, 1000)
+    mean, *means = resample_censored(tmp_path, x, 1, "exp", 200)
+    error = mean / math.sqrt((x <= 1).sum())
+    assert np.mean(means) == pytest.approx(mean, abs=4 * error / math.sqrt(200))
+    assert np.std(means) == pytest.approx(error, rel=4 / math.sqrt(2 * 200))
+
+
+@pytest.mark.parametrize("slow", [0, 0.07])
+def test_automatic_censored_fit_is_resampled(tmp_path: Path, slow: float) -> None:
+    """With a slow mode the fit is the Kaplan-Meier distribution, and else a rescaled family."""
+    rng = RNG(7)
+    x = rng.lognormal(np.log(0.08), 0.45, 1000) * np.where(rng.random(1000) < slow, 8, 1)
+    mean, *means = resample_censored(tmp_path, x, 1 if slow else 0.2, "auto", 20)
+    assert np.mean(means) == pytest.approx(mean, abs=4 * np.std(means) / math.sqrt(20))
+    assert np.std(means) > 0
+
+
 def test_one_duration_that_outlasts_a_timeout() -> None:
     """It does not stand for all that timed out. The tolerance is four standard errors."""
     x = RNG(7).exponential(1, 2000)

@@ -1,0 +1,85 @@
+"""A block of statistics below the data is left out as a whole, and no row of data with it."""
+
+import numpy as np
+import pytest
+
+import spn
+from spn.traces.fitting import durations
+
+WIDE = "id,path,status,wait_s", "R-{i},/cart,OK,{s}"
+IDS = "id,wait_s", "R-{i},{s}"
+AGENTS = "agent,wait_s", "Ann,{s}"
+NAMES = "name,wait_s", "Ann,{s}"
+
+
+def read(tmp_path, layout, end, n=40):
+    """Return the durations after those of the n rows of data, and the warnings."""
+    header, row = layout
+    seconds = np.random.default_rng(3).integers(20, 3000, n).tolist()
+    rows = (row.format(i=i, s=s) for i, s in enumerate(seconds))
+    (path := tmp_path / "t.csv").write_text("\n".join([header, *rows, end]))
+    trace = spn.read_trace(path, column="wait_s")
+    values = durations(trace)[0].tolist()
+    assert values[:n] == seconds
+    return values[n:], trace.warnings()
+
+
+@pytest.mark.parametrize("n", [3, 40, 129, 259, 1000])
+@pytest.mark.parametrize(
+    ("layout", "footer"),
+    [
+        (WIDE, ",,,\n,,Total,9000\n,,Average,12\n,,p99,99"),
+        (WIDE, ",,Total,9000\n,,Timeouts,48\n,,SLA,1500"),
+        (WIDE, "Total,,,9000\nAverage,,,12\nTimeouts,,,48\nExported by Ann"),
+        (WIDE, "Requests,,,40\np99,,,99\nOver 500 ms,,,3"),
+        (WIDE, ",,,9000\n,,Timeouts,48"),
+        (("wait_s,status,path,id", "{s},OK,/cart,R-{i}"), "9000,Total,,\n99,p99,,\n48,Timeouts,,"),
+        (("wait_s,agent", "{s},Ann"), "9000,Total\n12,Mean"),
+        (IDS, "Total,9000\nTimeouts,48"),
+        (IDS, "\nStatistic,Value\nRequests,40\nMax,99\nSLA,1500"),
+        (AGENTS, "\nTotal,9000\nTimeouts,48"),
+        (AGENTS, "\nMin,1\nMean,12\nTimeouts,48"),
+        (AGENTS, "Mean,12\nMax,99"),
+        (NAMES, "\nTotal,9000\nTimeouts,48"),
+    ],
+)
+def test_footer_is_left_out(tmp_path, layout, footer, n):
+    values, (warning,) = read(tmp_path, layout, footer, n)
+    assert values == []
+    assert "summary row, left out" in warning
+
+
+@pytest.mark.parametrize(
+    ("layout", "end", "kept"),
+    [
+        (WIDE, "R-41,,,7\nTotal,,,9000", [7]),
+        (WIDE, ",/cart,OK,7\nTotal,,,9000", [7]),
+        (WIDE, "\nR-41,/cart,OK,7\nTotal,,,9000", [7]),
+        (WIDE, "Total,,,9000\nR-41,/cart,OK,7\nretry,/cart,OK,8", [7, 8]),
+        (("wait_s,agent", "{s},Ann"), "7,Max", [7]),
+        (("id,agent,wait_s", "{i},Ann,{s}"), "40,Max,7", [7]),
+        (IDS, "Other,7\nTotal,9000", [7]),
+        (IDS, "Total,9000\nR-41,7\nTotal,7\nTimeouts,48", [7]),
+        (AGENTS, "Max,7\nZoe,8", [7, 8]),
+        (AGENTS, "Max,7\nMax,8\nTotal,9000", [7, 8]),
+        (AGENTS, "\nAnn,6\nZoe,7\nTotal,9000", [6, 7]),
+        (AGENTS, "Zoe,7\nTotal,9000", [7]),
+        (AGENTS, "Max,6\nZoe,7\nTotal,9000", [6, 7]),
+        (AGENTS, "\nTotal,9000\nZoe,7\nTotal,7", [7]),
+        (AGENTS, "Subtotal,9000\nZoe,7", [7]),
+        (AGENTS, "Total,9000\nagent,wait_s\nZoe,7", [7]),
+        (("pump,wait_s", "P{i},{s}"), "P50,7\nMean,12\np99,99", [7]),
+    ],
+)
+def test_data_beside_a_summary_are_kept(tmp_path, layout, end, kept):
+    assert read(tmp_path, layout, end)[0] == kept
+
+
+def test_label_in_the_first_row_of_its_group(tmp_path):
+    assert read(tmp_path, AGENTS, ",7\n,8", n=1)[0] == [7, 8]
+
+
+@pytest.mark.parametrize("footer", ["Total,9000\nTimeouts,48", "\nTimeouts,48\nTotal,9000"])
+def test_name_beside_a_total_is_asked_about(tmp_path, footer):
+    with pytest.raises(spn.DataError, match=r"line 43: 'Timeouts' may be data, or .* 'Total'"):
+        read(tmp_path, AGENTS, footer)
