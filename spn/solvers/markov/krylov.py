@@ -172,7 +172,8 @@ def refine(system: System, rhs: Floats, x: Floats, tolerance: float) -> tuple[Fl
             y,
             shadow_vectors(len(x), rng),
             np.zeros((6, len(x))),
-            _target_reduction(before, amplification, tolerance) * math.sqrt(r @ r),
+            # After a product by BLAS, its idle threads would spin for longer than a solution takes.
+            _target_reduction(before, amplification, tolerance) * math.sqrt(np.einsum("i,i", r, r)),
             system.max_products,
             budget.spend_kernel_interval,
         )
