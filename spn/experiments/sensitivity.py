@@ -16,6 +16,7 @@ from spn.core.expr.nodes import Exact, Node, Number
 from spn.core.formatting import join_names, number
 from spn.core.immutable import immutable
 from spn.core.keywords import list_names
+from spn.core.measure import Horizon, Passage, list_atoms
 from spn.core.model import Model
 from spn.core.net.folding import attach_folded
 from spn.core.net.model import Net, Timed, Transition, change_timed, count_nodes, timed_transitions
@@ -28,7 +29,7 @@ from spn.experiments.paired import linear_combination
 from spn.experiments.runner import Context, Point, describe_unused, run
 from spn.io.loading import ModelSource
 from spn.lang.dependencies import list_effective
-from spn.simulation.common_random_numbers import list_unpairable
+from spn.simulation.estimators.transient import is_quantile
 from spn.solvers import Solver
 from spn.solvers.auto.methods import AUTO, METHODS, load_method
 from spn.solvers.auto.selection import without_replicas
@@ -221,9 +222,9 @@ def _is_speed(row: Row) -> bool:
 
 
 def _explain_wide_intervals(model: Model) -> Note:
-    model.net.unfold()
+    terms = list_atoms(m.compact for m in model.measures)
     advice = "--horizon narrows them with common random numbers"
-    if list_unpairable(model):
+    if any(is_quantile(x) or isinstance(x, Horizon | Passage) for x in terms):
         advice = "a smaller --precision narrows them"
     return Note(f"the intervals are wide because they compare independent simulations; {advice}")
 

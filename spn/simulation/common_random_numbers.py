@@ -26,7 +26,7 @@ from spn.core.distributions.capped import Truncated
 from spn.core.distributions.histogram import decompose
 from spn.core.distributions.random import Words
 from spn.core.errors import AnalysisError, make_error
-from spn.core.measure import Measure, atoms, follows_gradients
+from spn.core.measure import atoms, follows_gradients
 from spn.core.model import Model
 from spn.core.net.model import Net, cached_by_net, timed_transitions
 from spn.routes.jobs.delays import bound_delays
@@ -212,21 +212,13 @@ class PairedEstimation(HorizonDelayEstimation):
         }
 
 
-def list_unpairable(model: Model) -> list[Measure]:
-    """Return the measures that are no averages over time or jobs."""
-    # One log cannot follow both gradients and jobs.
-    kinds = {LONG_RUN} if any(map(follows_gradients, model.measures)) else {LONG_RUN, JOBS}
-    return [
-        m
-        for m in bound_delays(model).measures
-        if any(map(is_quantile, atoms(m.body))) or not kinds.issuperset(measure_kinds(m.body))
-    ]
-
-
 def check_time_averages(model: Model) -> None:
     """Raise AnalysisError E0624 unless all measures are averages over time or jobs."""
-    if others := list_unpairable(model):
-        m = others[0]
-        message = f"common random numbers apply only to averages, which {m.name} is not"
-        help = "leave out --horizon, or add -O paired=false to compare independent runs"
-        raise make_error(AnalysisError, "E0624", message, span=m.span, help=help)
+    # One log cannot follow both gradients and jobs.
+    kinds = {LONG_RUN} if any(map(follows_gradients, model.measures)) else {LONG_RUN, JOBS}
+    for m in bound_delays(model).measures:
+        has_quantile = any(map(is_quantile, atoms(m.body)))
+        if has_quantile or not kinds.issuperset(measure_kinds(m.body)):
+            message = f"common random numbers apply only to averages, which {m.name} is not"
+            help = "leave out --horizon, or add -O paired=false to compare independent runs"
+            raise make_error(AnalysisError, "E0624", message, span=m.span, help=help)
