@@ -57,6 +57,8 @@ PRINTED_BY = {
     "structural/summary_format": "structure",
     "traces": "trace fit predict",
     "traces/fitting/result": "fit",
+    "traces/readers/log_series": "predict",
+    "traces/readers/logs": "predict",
     "traces/readers/registry": "trace",
     "viz/diagram": "draw",
     "viz/server": "play watch",
