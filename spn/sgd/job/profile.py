@@ -245,6 +245,8 @@ class Profile:
         with a value for every such column.
     logged_batch : float
         The global batch that a log states, or 0.
+    lacks_overlap : bool
+        Whether a log states that gradients are exchanged only after the backward pass.
     machine_devices : int
         The GPUs of the recorded machine, or 0 if unknown.
     process_devices, process_replicas : int
@@ -289,6 +291,7 @@ class Profile:
     timers: dict[int, Timers] = field(default_factory=dict)
     logged_rates: dict[str, list[float]] = field(default_factory=dict)
     logged_batch: float = 0
+    lacks_overlap: bool = False
     machine_devices: int = 0
     process_devices: int = 1
     process_replicas: int = 1

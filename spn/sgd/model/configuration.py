@@ -291,7 +291,7 @@ def _resolve_given(inputs: Inputs, mechanism: Mechanism, devices: int) -> Inputs
     """Return inputs whose ``params`` hold rows 1 to 3 of the table, for one worker of the model."""
     inputs = inputs.specialise(mechanism, devices)
     job = inputs.job
-    if job and _has_only_runs(job) and _overlaps_by_layer(mechanism):
+    if job and _hides_overlap(job) and _overlaps_by_layer(mechanism):
         inputs = inputs.with_defaults({"layers": COARSE_LAYERS})
     if inputs.settings.layers is not None and not (job and job.has_layers):
         inputs = replace(inputs, coarse=True)  # A log has no layers to merge, so use equal ones.
@@ -300,14 +300,14 @@ def _resolve_given(inputs: Inputs, mechanism: Mechanism, devices: int) -> Inputs
     return inputs.group_devices()
 
 
-def _has_only_runs(job: Profile) -> bool:
-    """Return whether a job is known only by the whole steps of runs of several sizes.
+def _hides_overlap(job: Profile) -> bool:
+    """Return whether a recording leaves open if transfers overlap the computation.
 
-    These are fitted like measured runs. Without overlap, the fit would have to explain a larger run
-    that is faster than its transfers allow, and would invent a slow link for the smaller one.
+    Such a job is taken to overlap them as DDP does, like one without a recording. A measured link
+    or a timer of the communication rests on transfers that were not hidden.
     """
     is_timed = any(timers.communication for timers in job.timers.values())
-    return bool(job.smaller_runs) and not (job.has_layers or job.link or is_timed)
+    return not (job.has_layers or job.link or is_timed or job.lacks_overlap)
 
 
 def _overlaps_by_layer(mechanism: Mechanism) -> bool:

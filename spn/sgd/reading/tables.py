@@ -64,6 +64,7 @@ def read_logged_job(
         timers=timers,
         logged_rates=about.get("rates", {}),
         logged_batch=about.get("global_batch", 0),
+        lacks_overlap=any(part.about.get("lacks_overlap") for part in trace.parts),
         source=f"{count(len(steps), 'step')} from {about.get('matched', format_sum(table.operations))}",
         notes=tuple(warnings),
     )

@@ -19,6 +19,8 @@ _WORDS_BEFORE: Final = re.compile(r"[a-z_ -]*$")
 _ACCUMULATION: Final = compile_pattern(
     r"accum(?:ulation.steps|.grad|ulate.grad.batches)[\"' .:=]+([1-9]\d{0,4})\b"
 )
+# Megatron and DeepSpeed print these settings, which are off by default.
+_OVERLAP: Final = re.compile(r"overlap_(?:grad_reduce|comm)[\"' .:=]+(true|false)\b")
 # The word must not be part of a path or of the name of a host, such as test-node-1.
 _PAUSE: Final = re.compile(
     r"(?<![a-z])(?<!\w-)(?:(?:eval|valid|test|predict)[a-z]*|val|sav(?:e|ed|ing)|checkpoint\w*|ckpt)"
@@ -72,6 +74,8 @@ class Facts:
         Every number of processes or devices, in the order of the lines.
     accumulation : int
         The passes of a step, or 1 if they are not stated.
+    overlaps : bool or None
+        Whether any setting lets the exchange of gradients overlap the backward pass, if one is stated.
     pauses : list of int
         The positions of the lines that mention an evaluation or a checkpoint.
     losses : list of int
@@ -81,6 +85,7 @@ class Facts:
     batch: BatchSize = field(default_factory=BatchSize)
     sizes: list[Statement] = field(default_factory=list)
     accumulation: int = 1
+    overlaps: bool | None = None
     pauses: list[int] = field(default_factory=list)
     losses: list[int] = field(default_factory=list)
 
@@ -90,6 +95,8 @@ class Facts:
             self.batch.update(text)
         if "accum" in lower and (match := _ACCUMULATION.search(text)):
             self.accumulation = int(match[1])
+        if "overlap" in lower and (settings := _OVERLAP.findall(lower)):
+            self.overlaps = self.overlaps or "true" in settings
         self.sizes += find_statements(position, lower)
 
     def note_activity(self, position: int, lower: str, is_bar: bool) -> None:

@@ -108,6 +108,7 @@ def read(source: Source, options: Options) -> Trace:
         about["open_batch"] = list(batch)  # The user may yet give the number of workers.
     about["timers"] = read_parts(chosen, breakdowns)
     about["global_batch"] = chosen.lines[-1].batch if chosen.lines[-1].batch_is_global else 0
+    about["lacks_overlap"] = facts.overlaps is False
     about["excludes_waiting"] = excludes_waiting(breakdowns)
     origin = Origin(
         path=source.path, format="training log", events=n_lines, sha256=source.sha256, about=about

@@ -231,7 +231,10 @@ def test_prediction_warns_about_an_extrapolated_tail(tmp_path, mechanism, worker
     (tmp_path / "a.csv").write_text("step_ms\n" + "100\n101\n" * 6)
     options = {"mechanism": mechanism, "workers": workers, "precision": 0.1, **QUICK}
     table = spn.predict(
-        tmp_path / "a.csv", layout="data=1", params={"size": 1, "overlap": True}, **options
+        tmp_path / "a.csv",
+        layout="data=1",
+        params={"size": 1, "overlap": True, "layers": 1},
+        **options,
     )
     notes = " ".join(table.warnings())
     assert ("extrapolated from 12 steps" in notes) == warns and "overlap has no effect" in notes
@@ -286,7 +289,7 @@ def test_periodic_slow_steps_are_common_to_all_workers(tmp_path, positions):
         tmp_path / "a.csv",
         layout="data=1",
         workers=32,
-        params={"size": 1},
+        params={"size": 1, "layers": 1},
         seed=1,
         n_jobs=1,
         precision=0.03,

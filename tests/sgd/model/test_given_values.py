@@ -52,7 +52,7 @@ def test_update_follows_the_recorded_collectives(tmp_path):
 
 def test_size_is_fitted_without_a_recorded_value(tmp_path, log):
     (tmp_path / "runs.csv").write_text("workers,step_time\n2,0.3\n")
-    params = {"size": "fit", "bandwidth": "1 GB/s"}
+    params = {"size": "fit", "bandwidth": "1 GB/s", "layers": 1}
     prediction = spn.predict(
         log, workers=4, params=params, measured=tmp_path / "runs.csv", explain=False, **OPTIONS
     )
@@ -61,7 +61,7 @@ def test_size_is_fitted_without_a_recorded_value(tmp_path, log):
 
 def test_measured_ring_stays_flat(tmp_path, log):
     files = [log, write_benchmark(tmp_path / "nccl.txt", 2, 8)]
-    params = {"size": "1.6 GB", "per_node": 8, "shards": 8}
+    params = {"size": "1.6 GB", "per_node": 8, "shards": 8, "layers": 1}
     prediction = spn.predict(
         files, workers=16, mechanism="all-reduce,fsdp", params=params, **OPTIONS
     )

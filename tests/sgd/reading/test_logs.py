@@ -10,7 +10,7 @@ from tests.sgd.inputs import read_values
 from tests.sgd.prediction.test_predict import inputs_of, predict
 
 # A ring of 4 workers sends 2 * 3/4 of the gradients, which takes 150 ms.
-RING = {"bandwidth": "1 GB/s", "params": {"size": "100 MB"}}
+RING = {"bandwidth": "1 GB/s", "params": {"size": "100 MB", "layers": 1}}
 ONE = "world size: 1"
 
 
@@ -80,7 +80,11 @@ def test_communication_is_not_counted_twice(tmp_path):
 
 def test_network_too_slow_for_the_logged_run(tmp_path):
     path = write_log(tmp_path, [0.1] * 8, header="world size: 4")
-    assert "network alone needs 150 ms" in str(predict(path, workers=4, **RING))
+    with pytest.raises(spn.DataError, match=r"(?s)need 150 ms for its transfers.*compute=0\.1s"):
+        predict(path, workers=4, **RING)
+    for params, seconds in [({"compute": "0.1s"}, 0.25), ({"per_node": 4}, 0.1)]:
+        answered = predict(path, workers=4, bandwidth="1 GB/s", params=RING["params"] | params)
+        assert answered["step_time"][0] == pytest.approx(seconds, rel=0.01)
 
 
 def test_measured_run_as_fast_as_the_log(tmp_path):
@@ -90,10 +94,29 @@ def test_measured_run_as_fast_as_the_log(tmp_path):
     )
 
 
-def test_overlap_needs_layers(tmp_path):
+@pytest.mark.parametrize(
+    ("setting", "overlaps"),
+    [
+        ("", True),
+        ("  overlap_grad_reduce ........ False\n  overlap_p2p_comm ........ True", False),
+        ("  overlap_grad_reduce ........ True", True),
+        ("zero_config ..... stage=2 overlap_comm=False", False),
+        ('  overlap_grad_reduce ..... False\n"overlap_comm": true,', True),
+    ],
+)
+def test_transfers_overlap_unless_the_log_denies_it(tmp_path, setting, overlaps):
+    """With 12 layers and small buckets, only the gradients of the last layer are exposed."""
+    path = write_log(tmp_path, header=f"{ONE}\n{setting}")
+    params = {"size": "100 MB", "bucket": "1 MB", "contention": 0}
+    prediction = predict(path, workers=4, bandwidth="1 GB/s", params=params)
+    exposed = 0.15 / 12 if overlaps else 0.15
+    assert prediction["step_time"][0] == pytest.approx(0.5 + exposed, rel=0.005)
+    assert inputs_of(prediction)["overlap"][0] == str(overlaps).lower()
+
+
+def test_layers_can_be_given(tmp_path):
     prediction = predict(path := write_log(tmp_path, header=ONE), workers=4, **RING)
     assert prediction["step_time"][0] == pytest.approx(0.65, rel=0.005)
-    assert inputs_of(prediction)["overlap"] == ("false", "assumed")
     assert "bucket" not in inputs_of(prediction)
     params = {"size": "100 MB", "layers": 10, "bucket": "1 MB"}
     layered = predict(path, workers=4, bandwidth="1 GB/s", params=params)

@@ -14,6 +14,7 @@ from dataclasses import replace
 from spn.core.formatting import format_time
 from spn.experiments.runner import Context
 from spn.sgd.empirical import RUN_ERROR
+from spn.sgd.errors import make_job_error
 from spn.sgd.job.variation import list_loader_waits
 from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.inputs import Inputs
@@ -34,7 +35,8 @@ def find_logged_run(
     """Return a log of several workers as a run, if `compute` can be fitted to it, and warnings.
 
     The training log of a job on 8 GPUs gives only whole steps, which include communication. If they
-    were taken as computation, the net would add the communication a second time.
+    were taken as computation, the net would add the communication a second time. Raises
+    DataError (E0840) if the given network is too slow for that run.
     """
     job = inputs.job
     if job is None or not job.logged_workers or {"compute", "step"} & {*inputs.params}:
@@ -50,17 +52,22 @@ def find_logged_run(
             for r in runs
             if r.workers > 1 and r.workers / r.value < (1 + RUN_ERROR) * seconds and not r.params
         ][:1]
-    facts = f"the steps are of a run with {workers} workers and already contain communication"
     # If the transfers alone take longer than the logged step, no `compute` can fit.
     network = _time_network(inputs, TrainingPlan(mechanism, workers), context)
     if network > (1 + RUN_ERROR) * seconds:
-        return None, [
-            f"{facts}, but this network alone needs {format_time(network)} for a step of "
-            f"{format_time(seconds)}, so nothing is subtracted and predictions are too "
-            "slow: give the size, --bandwidth and -p per_node of that run, or -p compute=TIME"
-        ]
+        message = (
+            f"a step of the logged run with {workers} workers took {format_time(seconds)}, but "
+            f"{mechanism} would need {format_time(network)} for its transfers alone"
+        )
+        help = (
+            "describe that run: give its size, --bandwidth and -p per_node, and name its mechanism "
+            "first. To predict another setup, also give the time without communication, which is "
+            f"at most that of the step, as in -p compute={seconds:.3g}s"
+        )
+        raise make_job_error(message, help=help)
     return Run(TrainingPlan(mechanism, workers), workers / seconds, is_modelled=True), [
-        f"{facts}, so compute is fitted as if that run had used {mechanism} with the inputs "
+        f"the steps are of a run with {workers} workers and already contain communication, so "
+        f"compute is fitted as if that run had used {mechanism} with the inputs "
         "below: to predict a change of these, also give the fitted value as -p compute=TIME"
     ]
 

@@ -159,7 +159,7 @@ def _list_values(
         note = "holds all that TCP has in flight"
         listed["switch_buffer"] = Assumption("switch_buffer", "deep", "deep", "assumed", note)
     if _is_one_layer(job, mechanism, parameters):
-        _remove_overlap(listed)
+        _remove_overlap(listed, "measured" if job and job.lacks_overlap else "assumed")
     if job:
         _restore_traced_values(job, configuration, listed, is_sharded)
         if "bucket" in listed and is_traced_bucket(job, inputs.settings):
@@ -349,15 +349,13 @@ def _is_one_layer(
     return "layers" in parameters and parameters["layers"].value == 1
 
 
-def _remove_overlap(listed: Entries) -> None:
+def _remove_overlap(listed: Entries, origin: str) -> None:
     """Say that the settings for overlap cannot act on a single layer."""
     for name in sorted(listed.keys() & {"bucket", "overlap", "prefetch"}):
         entry = listed[name]
         if entry.origin not in ("given", "fitted"):
             del listed[name]
-            listed.setdefault(
-                "overlap", Assumption("overlap", "false", "false", "assumed", ONE_LAYER)
-            )
+            listed.setdefault("overlap", Assumption("overlap", "false", "false", origin, ONE_LAYER))
         elif name != "bucket" and entry.value not in (0, "false"):
             listed[name] = replace(entry, note=ONE_LAYER, has_effect=False)
 
