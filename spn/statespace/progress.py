@@ -128,6 +128,12 @@ def find_components(graph: Graph, arcs: Flags) -> tuple[int, Ints]:
     return strong_components(indptr, graph.target[arcs])
 
 
+def find_cycle_arcs(graph: Graph, usable: Flags) -> Flags:
+    """Mark those of some arcs that lie on a cycle of them."""
+    _, label = find_components(graph, usable)
+    return np.asarray(usable & (label[graph.source] == label[graph.target]))
+
+
 def find_stalls(net: Net, graph: Graph) -> dict[str, Flags]:
     """Return, for each goal, the states of the components without it that only a fault can leave.
 

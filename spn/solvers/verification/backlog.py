@@ -20,9 +20,9 @@ from spn.routes.gradients.route import GradientFlow
 from spn.solvers.verification.stale_run import Part, StaleRun, select_waiting
 from spn.solvers.verification.stamp_replay import Replay
 from spn.statespace.abstraction.graph import AbstractGraph
-from spn.statespace.abstraction.walks import Walk, find_cycle_arcs, find_walk
+from spn.statespace.abstraction.walks import Walk, find_walk
 from spn.statespace.components import reaching
-from spn.statespace.progress import select_arcs
+from spn.statespace.progress import find_cycle_arcs, select_arcs
 
 REPLAYED = 10  # repetitions, beyond those that drain the tokens of the first part
 

@@ -30,9 +30,8 @@ from spn.statespace.abstraction.own_delays import find_timely_arcs
 from spn.statespace.abstraction.queue_order import find_contested, list_queue_places
 from spn.statespace.abstraction.renaming import Renamings, Symmetry
 from spn.statespace.abstraction.stages import Stretch
-from spn.statespace.abstraction.walks import find_cycle_arcs
 from spn.statespace.components import reaching
-from spn.statespace.progress import select_arcs
+from spn.statespace.progress import find_cycle_arcs, select_arcs
 from spn.statespace.space import Graph
 
 CAP_GROWTH = 4  # the factor by which a cap that hides too much is raised

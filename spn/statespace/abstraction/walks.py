@@ -3,18 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 import numpy as np
 
 from spn.core import budget
 from spn.core.arrays import Flags, Ints
+from spn.statespace.abstraction.graph import AbstractGraph
 from spn.statespace.components import find_path
-from spn.statespace.progress import find_components
 from spn.statespace.space import Graph
-
-if TYPE_CHECKING:
-    from spn.statespace.abstraction.graph import AbstractGraph
 
 
 def find_walk(graph: Graph, usable: Flags, start: int, goal: Flags) -> Ints | None:
@@ -23,12 +19,6 @@ def find_walk(graph: Graph, usable: Flags, start: int, goal: Flags) -> Ints | No
     (arcs,) = np.nonzero(usable)
     path = find_path(graph.source[arcs], graph.target[arcs], start, goal)
     return None if path is None else arcs[path]
-
-
-def find_cycle_arcs(graph: Graph, usable: Flags) -> Flags:
-    """Mark those of some arcs that lie on a cycle of them."""
-    _, label = find_components(graph, usable)
-    return np.asarray(usable & (label[graph.source] == label[graph.target]))
 
 
 class Walk:
