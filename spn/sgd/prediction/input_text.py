@@ -19,6 +19,7 @@ _INPUT_PHRASES = {
     "switch_buffer deep": "a deep switch buffer (give -p buffer=SIZE if it is under 3 MB)",
     "update 0 s": "no separate optimizer time",
     "no_sync() true": "gradients are exchanged only in the last pass",
+    "global_batch grows": "the global batch grows with the workers (-p global_batch=N fixes it)",
     "overlap true": "communication overlaps computation",
     "overlap false": "communication does not overlap computation",
     "master_weights true": "32-bit master weights",

@@ -114,6 +114,13 @@ def test_transfers_overlap_unless_the_log_denies_it(tmp_path, setting, overlaps)
     assert inputs_of(prediction)["overlap"][0] == str(overlaps).lower()
 
 
+def test_output_says_that_a_logged_global_batch_grows(tmp_path):
+    path = write_log(tmp_path, header=f"{ONE}\nglobal batch size: 64")
+    assert "global batch grows with the workers" in str(predict(path, workers=4, **RING))
+    params = RING["params"] | {"global_batch": 64, "batch": 16}
+    assert "global batch grows" not in str(predict(path, workers=4, params=params))
+
+
 def test_layers_can_be_given(tmp_path):
     prediction = predict(path := write_log(tmp_path, header=ONE), workers=4, **RING)
     assert prediction["step_time"][0] == pytest.approx(0.65, rel=0.005)

@@ -418,6 +418,10 @@ def _structural_assumptions(
             "measured",
             "of collectives beyond transfer time; kept constant",
         )
+    if job.logged_batch and inputs.terms.global_batch is None:
+        # Megatron and DeepSpeed are configured by their global batch, so users may expect it to stay.
+        note = "with the workers; give -p global_batch=N to keep it"
+        yield Assumption("global_batch", "grows", "grows", "assumed", note)
     accumulates = inputs.get_count("accumulation") > 1 or inputs.terms.global_batch
     if accumulates and job.workers == 1 and Trait.BUCKETS in configuration.requested.traits:
         note = "only the last pass exchanges gradients; a recording of two workers would show it"
