@@ -15,6 +15,7 @@ from spn.core.table import Align, Column, Table
 
 CLOCK_TOLERANCE = 0.03  # relative difference between step times and timestamps that is reported
 TIMER_TOLERANCE = 0.1  # relative difference above which two timers are reported to disagree
+MIN_RISES = 4  # Five durations are in rising order once in 120 times.
 MIN_RESTARTS = 20  # with fewer, independent times can rise twice as often as they fall
 NAME_END = 22  # characters kept at each end of a long name; kernel names differ at the end
 
@@ -41,6 +42,24 @@ def is_running_total(values: Sequence[float]) -> bool:
     steps = changes[changes > 0]
     is_periodic = falls >= MIN_RESTARTS and rises >= 2 * falls - 1
     return is_periodic and bool(np.median(restarts) < 1.5 * np.quantile(steps, 0.25))
+
+
+def may_be_either(values: Floats, steps: Floats) -> bool:
+    """Return whether times at these step numbers may be a running total as well as rising durations."""
+    known = np.isfinite(values) & np.isfinite(steps)
+    values, steps = values[known], steps[known]
+    changes, gaps = np.diff(values), np.diff(steps)
+    rises = (changes > 0) & (gaps > 0)
+    if rises.sum() < 2 or values[0] > 1e9:  # a Unix time
+        return False
+    # The clock of a resumed job starts high, but about where its step number implies.
+    expected = steps[0] * np.median(changes[rises] / gaps[rises])
+    fits_steps = expected / 2 <= values[0] <= 2 * expected
+    if not is_running_total(values.tolist()):
+        return bool((changes >= 0).all() and (fits_steps or rises.sum() >= MIN_RISES))
+    # A clock falls only when it starts again.
+    dips = (changes < 0) & (gaps > 0) & (values[1:] > 0.75 * values[:-1])
+    return bool(dips.any() or (values.max() <= 2 * values[0] and values[0] > 2 * expected))
 
 
 def differentiate_total(totals: Floats, steps: Floats) -> Floats:

@@ -144,3 +144,22 @@ def test_size_of_one_is_singular(write, option, words):
     lines = [f"torchrun --{option} 1", *STEPS, f"torchrun --{option} 2", *STEPS]
     with pytest.raises(DataError, match=f"line 1 states {words}, and"):
         spn.read_profile(write(lines))
+
+
+@pytest.mark.parametrize("wrap", WRAPS)
+@pytest.mark.parametrize("log", LOGS)
+@pytest.mark.parametrize("wrapped", [{10}, {3, 4}])
+def test_few_wrapped_lines_give_the_clean_result(write, log, wrap, wrapped):
+    for width in range(84, 108):
+        pieces = (WRAPS[wrap](x, width) if i in wrapped else [x] for i, x in enumerate(LOGS[log]))
+        job = spn.read_profile(write([piece for line in pieces for piece in line]))
+        assert (len(job.steps), job.step_time) == (10, pytest.approx(5.36)), width
+
+
+@pytest.mark.parametrize(("end", "steps"), [("2\n50", 9), ("25\n0", 9), ("250\n7", 8)])
+def test_digits_below_a_line_that_looks_complete(write, end, steps):
+    line = "step {} | loss 2.500 | lr 0.00100 | grad norm 2.113 | step_time_ms {}"
+    path = write([line.format(i, end if i == 5 else 250) for i in range(1, 10)])
+    trace = spn.read_trace(path)
+    assert trace.duration_ns.tolist() == [250_000_000] * steps
+    assert ("may be cut in two" in str(trace.warnings())) == (steps == 8)

@@ -30,6 +30,7 @@ from spn.traces.statistics import (
     TIMER_TOLERANCE,
     differentiate_total,
     is_running_total,
+    may_be_either,
 )
 from spn.traces.steps import MIN_SLOWDOWN, WARMUP_RATIO, count_warmup
 from spn.traces.tables.columns import MAX_TIME_NS
@@ -115,6 +116,7 @@ class Series:
     def __init__(self, timer: Timer, lines: list[Line], facts: Facts) -> None:
         self.timer = timer
         self.first = lines[0]
+        self._may_be_clock = False
         self.problems: dict[str, str] = {}
         self.is_numbered = len({line.fields.get("step") for line in lines}) > 1
         self.steps = np.arange(len(lines), dtype=float)
@@ -242,6 +244,10 @@ class Series:
         may_be_total = not self.timer.is_known_format or self.timer.name == "nanoGPT"
         if "interval" in fields:
             return values / np.where(self.gaps > 0, self.gaps, math.nan)
+        if "time" in fields and may_be_total and may_be_either(values, self.steps):
+            if self.timer.label.is_per_step and not self.timer.is_known_format:
+                return values  # A name such as step_time, or the user's pattern, settles it.
+            self._may_be_clock = not self.timer.is_known_format or is_running_total(list(values))
         if self.timer.name == "tf_cnn_benchmarks":  # The rate is the mean since the first step.
             values *= self.steps
         elif "time" in fields and may_be_total and is_running_total(list(values)):
@@ -297,6 +303,11 @@ class Series:
             return (
                 "each epoch's time includes its validation: give a log with the progress bar or without "
                 'validation, or, if the validation is short, --pattern "{time}{unit}/step"'
+            )
+        if self._may_be_clock and not self.is_confirmed:
+            return (
+                "the time keeps rising: give a --pattern with {total} if it is a running clock, or "
+                "with {time} if the steps get slower"
             )
         if self.is_confirmed or self.timer.is_known_format:
             return ""

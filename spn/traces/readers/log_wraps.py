@@ -51,7 +51,7 @@ class _Wrap(NamedTuple):
         """Return whether a line had no room for what follows it."""
         if not self.width // 2 < len(line) <= self.width + _SLACK * self.at_spaces:
             return False
-        word = _unquote(following).lstrip().partition(" ")[0]
+        word = unquote(following).lstrip().partition(" ")[0]
         # The spaces at the break are lost, and a number may have been padded with several.
         room = self.width - len(line) - (_SLACK if word[:1].isdigit() else not self.at_spaces)
         fits = room > len(word) * self.at_spaces
@@ -74,14 +74,14 @@ class _Wrap(NamedTuple):
         # A launcher gives each line a prefix such as "0:" or "[rank0]:".
         prefix = _PREFIX.match(start)
         has_prefix = prefix is not None and _outline_start(first).startswith(prefix[0])
-        return not (is_known or has_prefix or _TIMESTAMP.match(_unquote(line)))
+        return not (is_known or has_prefix or _TIMESTAMP.match(unquote(line)))
 
     def join(self, pieces: Sequence[str]) -> str:
         """Return the original line, with the quotation marks of only its first piece."""
         texts = [pieces[0]]
         for before, piece in pairwise(pieces):
             lost_space = self.at_spaces or len(before) < self.width
-            texts.append(" " * lost_space + _unquote(piece))
+            texts.append(" " * lost_space + unquote(piece))
         return "".join(texts)
 
 
@@ -131,7 +131,7 @@ def _score(
     joined = [pieces for pieces in groups if len(pieces) > 1]
     readings = [reading for g in groups for reading in _read(wrap.join(g), pattern)]
     cuts = sum(
-        any(len(a) == wrap.width and _CUT_NUMBER.match(a[-1] + _unquote(b)) for a, b in pairwise(g))
+        any(len(a) == wrap.width and _CUT_NUMBER.match(a[-1] + unquote(b)) for a, b in pairwise(g))
         for g in joined
     )
     mends_numbers = not wrap.at_spaces and 2 * cuts > len(joined)
@@ -180,10 +180,11 @@ def _read(line: str, pattern: re.Pattern[str] | None) -> set[_Reading]:
     }
 
 
-def _unquote(line: str) -> str:
+def unquote(line: str) -> str:
+    """Return a line without the quotation marks of a mail."""
     return _QUOTE.sub("", line, count=1)
 
 
 def _outline_start(line: str) -> str:
     """Return the beginning of a line, in a form that does not depend on its numbers."""
-    return _NUMBERS.sub("0", _unquote(line)[:60])[:12]
+    return _NUMBERS.sub("0", unquote(line)[:60])[:12]

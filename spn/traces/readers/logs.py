@@ -18,6 +18,7 @@ from spn.traces.errors import make_content_error, make_meaning_error
 from spn.traces.files import Options, Source, decode_head
 from spn.traces.labels import UNITS, WORK_RATE
 from spn.traces.readers.log_bars import Groups, read_keras_epochs, select_training
+from spn.traces.readers.log_cuts import mend_lines
 from spn.traces.readers.log_facts import Facts
 from spn.traces.readers.log_formats import (
     TIMESTAMPS,
@@ -57,6 +58,7 @@ class _Content(NamedTuple):
     facts: Facts
     breakdowns: list[PartLine]
     n_lines: int
+    cut_lines: list[str]
 
 
 def recognises(head: bytes) -> bool:
@@ -78,7 +80,7 @@ def read(source: Source, options: Options) -> Trace:
     pattern = compile_user_pattern(options["pattern"]) if "pattern" in options else None
     unit = options.get("unit", "")
     scale = parse_unit(unit, source.path) if unit else None
-    groups, facts, breakdowns, n_lines = _collect(source.lines(), pattern, unit)
+    groups, facts, breakdowns, n_lines, cut_lines = _collect(source.lines(), pattern, unit)
     if not groups:
         what = "has no line that matches the pattern" if pattern else "is of no known format"
         help = f"for a training log, {PATTERN_HELP}"
@@ -91,6 +93,8 @@ def read(source: Source, options: Options) -> Trace:
     table = Table()
     for what, example in chosen.problems.items():
         table.problem(what, example)
+    for example in cut_lines:
+        table.problem("line whose last number may be cut in two, left out", example)
     for other in usable:
         is_rival = other.timer.label.is_whole and other.timer is not TIMESTAMPS
         # The clock has already decided between the timers of one line.
@@ -176,7 +180,9 @@ def _collect(lines: Iterable[str], pattern: re.Pattern[str] | None, unit: str = 
     facts = Facts()
     breakdowns: list[PartLine] = []
     position = -1
-    for position, text in enumerate(clean_lines(unwrap_lines(lines, pattern))):
+    cut_lines: list[str] = []
+    whole_lines = mend_lines(unwrap_lines(lines, pattern), pattern, cut_lines)
+    for position, text in enumerate(clean_lines(whole_lines)):
         lower = text.lower()
         if not is_remark(lower):
             facts.update(position, text, lower)
@@ -193,7 +199,7 @@ def _collect(lines: Iterable[str], pattern: re.Pattern[str] | None, unit: str = 
                 groups[timer, rank, fields.get("length", "")].append(line)
                 is_bar = "clock" in fields
         facts.note_activity(position, lower, is_bar)
-    return _Content(groups, facts, breakdowns, position + 1)
+    return _Content(groups, facts, breakdowns, position + 1, cut_lines)
 
 
 def _build_trace(table: Table, series: Series, origin: Origin) -> Trace:

@@ -1,34 +1,86 @@
-"""The rows of a table whose durations were cut short, as the option ``censored`` marks them."""
+"""The rows of a table whose durations were cut short, as the option ``censored`` or a status shows."""
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 
 import numpy as np
 
 from spn.core.arrays import Flags
-from spn.traces.errors import make_meaning_error
+from spn.core.formatting import count
+from spn.core.shell import quote
+from spn.traces.errors import advise_option, make_meaning_error
+from spn.traces.labels import split_words
 from spn.traces.tables.cells import Series
 from spn.traces.tables.checks import TRUE
 from spn.traces.tables.columns import Column, find_column
 from spn.traces.tables.meaning import Meaning, Reading
 from spn.traces.tables.notation import LOWER_BOUND, MISSING
 from spn.traces.tables.roles import Sample
-from spn.traces.tables.selection import make_matcher, parse_condition
+from spn.traces.tables.selection import list_conditions, make_matcher, parse_condition
 from spn.traces.tables.times import Loaded, Times
 
 _FALSE = ("0", "0.0", "f", "false", "n", "no")
+_STATUS = re.compile(r"(?i)(state|status)( name| category)?$")
+_WAITING = r"pending|queued|waiting( .+)?|new|to do"
+_UNFINISHED = re.compile(
+    rf"{_WAITING}|(still )?(running|open)|opened|reopened|(work )?in (progress|review)|on hold|"
+    r"active|ongoing|assigned|unresolved|suspended"
+)
+_FINISHED = re.compile(
+    r"complete|closed|done|(re)?solved|finished|succe|ok\b|failed|cancel|time ?d? ?out"
+)
+# The wait for a job or ticket is over when it starts to run or is answered.
+_WAIT = re.compile(r"(?i)wait|queue|first.?(respon|reply)|answer|assign|^start(ed)?(.?(time|at))?$")
 
 
 def find_censoring(sample: Sample) -> tuple[Column | None, str, str]:
     """Return the column of censored rows, and the relation and value if a condition marks them."""
-    text = sample.sheet.options.get("censored")
-    if text is None:
+    text = sample.sheet.options.get("censored", "0")
+    if text == "0":
         return None, "", ""
     name, relation, value = parse_condition(text) if "=" in text else (text, "", "")
     if relation in ("<=", ">="):
         raise make_meaning_error(f"censored takes = or !=, got {text!r}")
     return find_column(sample.header, name, sample.sheet.path), relation, value
+
+
+def find_statuses(sample: Sample, meaning: Meaning, censored: Column | None) -> list[Column]:
+    """Return the columns that may show unfinished rows which the user has not accounted for."""
+    if meaning.reading not in (Reading.CELLS, Reading.DIFFERENCE) or sample.counters:
+        return []  # Beside step numbers, a status is that of the whole job.
+    statuses = [c for c in sample.header if _STATUS.search(c.text)]
+    return [c for c in statuses if c == censored or "censored" not in sample.sheet.options]
+
+
+def require_finished(series: Series, meaning: Meaning, times: Times, flags: Flags) -> None:
+    """Raise DataError (E0806) if a row with a status such as Running has a duration and no mark."""
+    states = {text: " ".join(split_words(text)) for text in dict.fromkeys(series.texts)}
+    pattern = _WAITING if _WAIT.search(meaning.columns[0].base) else _UNFINISHED
+    unfinished = [text for text, words in states.items() if re.fullmatch(pattern, words)]
+    # A machine that alternates between Running and Idle has completed both periods.
+    if len(unfinished) < len(states) and not any(map(_FINISHED.match, states.values())):
+        return
+    for _, column, relation, value in list_conditions(series.sheet):
+        if column == series.column and relation in ("=", "=="):
+            unfinished = [t for t in unfinished if not make_matcher(relation, value)(t)]
+    if not unfinished:
+        return
+    timed = times.rows[(times.durations >= 0).all(axis=1)].tolist()
+    rows = [row for row in timed if series.texts[row] in unfinished and not flags[row]]
+    if not rows:
+        return
+    title = series.column.text
+    found = "|".join(dict.fromkeys(series.texts[row] for row in rows))
+    marked = "|".join(dict.fromkeys([*(series.texts[r] for r in np.flatnonzero(flags)), found]))
+    raise make_meaning_error(
+        f"{series.sheet.path} has {count(len(rows), 'unfinished row')} ({title} {found}, first in "
+        f"line {series.lines[rows[0]]}), so {meaning} may be only the time so far",
+        help=f"give {advise_option('censored', f'{title}={marked}')} to fit such times as lower "
+        f"bounds, or --censored 0 if they are final; --where {quote(f'{title}!={found}')} leaves "
+        "the rows out, which favours short durations",
+    )
 
 
 def parse_flags(series: Series, relation: str, value: str) -> Flags:

@@ -32,7 +32,9 @@ TRUE = re.compile(r"(?i)1(\.0*)?(e[+-]?0+)?|t|true|y|yes")
 _CENSORED = re.compile(
     r"(?i)(is|was|right)?[ _-]?(censor\w*|timed?[ _]?out|killed|preempted|truncated|aborted)"
 )
-_SUMMARY = re.compile(r"(?i)\d[ _]?(steps|iters)|(?<![a-z])(epoch|mean|avg|median)(?![a-z])")
+_SUMMARY = re.compile(
+    r"(?i)\d[ _]?(steps|iters)|(?<![a-z])(epoch|mean|average|avg|median)(?![a-z])"
+)
 _COUNT = re.compile(
     r"(?i)((#|no\.?|number) of |num[ _]|n_?)?(counts?|calls|instances|occurrences|freq(uency)?|"
     r"requests|tickets|customers|jobs|cases|observations)|n|number of \w+"

@@ -19,7 +19,7 @@ from spn.traces.tables.notation import MISSING, is_value
 _Rows = Sequence[tuple[int, list[str]]]  # line numbers and cells
 
 MAX_FOOTER = 30  # rows
-TOTAL = re.compile(r"(?i)((grand |sub)?totals?|sum|overall)( time| duration)?:?")
+TOTAL = re.compile(r"(?i)((grand |sub)?totals?|sum|overall|aggregated)( time| duration)?:?")
 STATISTIC = re.compile(
     r"(?i)(mean|average|avg|median|min(imum)?|max(imum)?|st\.?d\.? ?(d?ev)?|count|\d\d%|"
     r"p(25|50|75|90|95|99))( time| duration)?:?"
@@ -71,7 +71,8 @@ def _is_footer(rows: _Rows, start: int, layout: _Layout, path: str) -> bool:
     labels = [_find_label(cells)[1] for cells in block]
     if start <= len(block) and not any(map(_names_summary, block[position])):
         return False  # A label may be written only in the first row of its group.
-    if layout.titles[0].lower() in OPERATION_COLUMNS and block[position][0] and not is_set_off:
+    may_be_operation = block[position][0] not in ("", "Aggregated") and not is_set_off
+    if layout.titles[0].lower() in OPERATION_COLUMNS and may_be_operation:
         return False  # An operation may be called sum.
     if _Kind.NAMESAKE in kinds[:position]:
         return False
@@ -106,7 +107,7 @@ def _may_be_summary(cells: Sequence[str]) -> bool:
     return not cells[0] or any(map(_names_summary, cells))
 
 
-def _find_form(text: str) -> str:
+def find_form(text: str) -> str:
     """Return what the labels of a series, such as R-17 and R-18, have in common."""
     return "0" if is_value(text) else _DIGITS.sub("0", text.casefold())
 
@@ -126,7 +127,7 @@ class _Layout:
         is_note = sum(map(bool, cells)) == 1 and not is_value(label)
         if not (is_note or TOTAL.fullmatch(label) or _CLEAR_SUMMARY.fullmatch(label)):
             self.filled &= {i for i, text in enumerate(cells) if text}
-            self.forms.add(_find_form(cells[0]))
+            self.forms.add(find_form(cells[0]))
 
     def is_sparse(self, cells: Sequence[str]) -> bool:
         """Check whether a row lacks more than a row of data may by accident."""
@@ -153,7 +154,7 @@ class _Layout:
             if _names_summary(label) or all(map(_names_summary, words)):
                 return _Kind.SUMMARY
             return _Kind.OTHER if gaps > 1 or words == [label] else _Kind.DATA
-        form = _find_form(label)
+        form = find_form(label)
         if _names_summary(label):
             is_known = form in self.forms or self.labels[label] > 1
             is_clear = TOTAL.fullmatch(label) or _CLEAR_SUMMARY.fullmatch(label)

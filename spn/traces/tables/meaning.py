@@ -20,6 +20,8 @@ from spn.core.shell import quote
 from spn.traces.errors import advise_option, make_meaning_error
 from spn.traces.labels import Role, is_index, is_step_time, parse_label, split_words
 from spn.traces.readers.log_parts import classify_part
+from spn.traces.statistics import may_be_either
+from spn.traces.tables.aggregates import refuse_statistics
 from spn.traces.tables.columns import (
     END,
     RATE,
@@ -30,7 +32,7 @@ from spn.traces.tables.columns import (
     match_columns,
 )
 from spn.traces.tables.notation import Content
-from spn.traces.tables.roles import Sample, names_duration, names_instant
+from spn.traces.tables.roles import Sample, names_clock, names_duration, names_instant
 
 _PHASE = re.compile(
     r"(t |time )?((?P<forward>forward|fwd)|(?P<backward>backward|bwd)|(?P<compute>compute)|"
@@ -39,6 +41,7 @@ _PHASE = re.compile(
 )
 _NOT_A_DURATION = re.compile(r"(?i)(?<![a-z])(eta|remaining|left|timestamp)(?![a-z])|__(min|max)$")
 _ARRIVAL = re.compile(r"(?i)arriv|timestamp")
+_CUMULATIVE = re.compile(r"(?i)cum|since|stamp|relative|uptime|start|\bend|_end|^_runtime$")
 _DIFF = re.compile(r"(?i)\s*diff\s*\((.+)\)\s*")
 _MIN_SORTED = 8  # Fewer rows can rise by chance.
 # Limits for error messages, since prose may be mistaken for a header.
@@ -117,6 +120,7 @@ def _guess(sample: Sample) -> Meaning:
             raise _ask_for_column(sample, spans if spans or stamps else header, stamps)
         spans += stamps
     if len(spans) > 1:
+        refuse_statistics(sample, spans)
         raise _ask_for_column(sample, spans, stamps)
     return _interpret(sample, spans[0], is_named=False)
 
@@ -172,6 +176,7 @@ def _find_whole_step(sample: Sample, columns: Sequence[Column]) -> list[Column]:
 
 def _interpret(sample: Sample, column: Column, *, is_named: bool) -> Meaning:
     """Decide whether one column holds durations or the readings of a clock."""
+    refuse_statistics(sample, [column])
     if sample.has_timestamps(column):
         return _take_differences(sample, column)
     is_rising = sample.is_rising(column)
@@ -180,6 +185,8 @@ def _interpret(sample: Sample, column: Column, *, is_named: bool) -> Meaning:
     # Sorting the rows by their durations would have shuffled the step numbers.
     # Batches may also be those of a factory, so they do not overrule the user.
     has_steps = any(not (is_named and "batch" in c.text.lower()) for c in sample.counters)
+    if has_steps and names_clock(column):
+        _require_one_reading(sample, column)
     if has_steps and sample.is_clock(column):
         example = f"{column.text}; rows that are several steps apart give their mean"
         sample.sheet.report("time that keeps rising, read as a running total", example)
@@ -203,6 +210,22 @@ def _interpret(sample: Sample, column: Column, *, is_named: bool) -> Meaning:
         help=f"give {advise_option('column', column.text)} if each cell is a duration, or "
         f"--column {quote(diff)} for the times between the rows",
     )
+
+
+def _require_one_reading(sample: Sample, column: Column) -> None:
+    """Raise DataError (E0806) if a column beside step numbers may be a clock or their durations."""
+    if sample.is_rising(column) and _CUMULATIVE.search(column.base):
+        return
+    values = sample.read_numbers(column)[sample.first_rank]
+    # The finest counter, since an epoch spans several rows.
+    steps = max(map(sample.read_numbers, sample.counters), key=lambda s: len(np.unique(s)))
+    if may_be_either(values, steps[sample.first_rank]):
+        raise make_meaning_error(
+            f"column {column.text!r} of {sample.sheet.path} rises from {values[0]:g} to "
+            f"{np.nanmax(values):g}, so it may be a running clock or steps that get slower",
+            help=f"give --column {quote(f'diff({column.text})')} if it is a clock, or name it like "
+            "step_time_s if each cell is the time of one step",
+        )
 
 
 def _take_differences(sample: Sample, column: Column) -> Meaning:

@@ -20,7 +20,14 @@ from spn.traces.readers.log_parts import Parts, classify_part, combine_parts
 from spn.traces.records import CHANGING_RATE, NO_TIME, ZERO_DURATION, Kind, Layer, Origin, Trace
 from spn.traces.table import Table
 from spn.traces.tables.cells import Series, find_mark, parse_floats, parse_integers, parse_numbers
-from spn.traces.tables.censoring import find_censoring, parse_flags, require_bounds, strip_bounds
+from spn.traces.tables.censoring import (
+    find_censoring,
+    find_statuses,
+    parse_flags,
+    require_bounds,
+    require_finished,
+    strip_bounds,
+)
 from spn.traces.tables.checks import check_counts, check_rows
 from spn.traces.tables.columns import Column, find_column
 from spn.traces.tables.meaning import Meaning, Reading, find_meaning
@@ -52,13 +59,16 @@ def build_trace(sheet: Sheet, table: Table, format_: str, digest: Callable[[], s
         check_counts(sample, meaning.columns, roles)
     used = [*meaning.columns, *roles.list_columns(), *filter(None, (counts, censored))]
     timers = _find_timers(sample, meaning)
-    loaded = load_columns(sample.sheet, [*used, *timers])
+    statuses = find_statuses(sample, meaning, censored)
+    loaded = load_columns(sample.sheet, [*used, *timers, *statuses])
     flags = np.zeros(len(loaded[used[0]].texts), dtype=bool)
     if censored:
         flags = parse_flags(loaded[censored], relation, value)
         loaded |= {column: strip_bounds(loaded[column], flags) for column in meaning.columns}
     times = read_times(sample, meaning, roles, loaded)
     require_bounds(meaning, loaded, times, flags)
+    for column in statuses:
+        require_finished(loaded[column], meaning, times, flags)
     about = _describe(sample, meaning, roles, times, flags)
     if counts:
         times = _repeat_rows(times, meaning, loaded[counts])

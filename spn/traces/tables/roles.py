@@ -121,11 +121,11 @@ class Sample:
 
     def is_clock(self, column: Column) -> bool:
         """Return whether a column has a name such as elapsed, and keeps rising."""
-        return bool(_CLOCK_NAME.search(column.base)) and self.is_rising(column)
+        return names_clock(column) and self.is_rising(column)
 
     def find_unix_scale(self, column: Column) -> int | None:
         """Return the nanoseconds per unit, if a column holds recent Unix times in s to ns."""
-        if not (names_instant(column) or _CLOCK_NAME.search(column.base)):
+        if not (names_instant(column) or names_clock(column)):
             return None
         matches = [_UNIX_TIME.fullmatch(t) for t in self.texts[column][:100] if t not in MISSING]
         scales = {10 ** (19 - len(match[1])) if match else None for match in matches}
@@ -167,6 +167,11 @@ class Sample:
                     self.sheet.report(MIXED_SIZES, example)
                 return int(counts.max())
         return None
+
+
+def names_clock(column: Column) -> bool:
+    """Return whether a heading such as elapsed or total_s may be that of a running clock."""
+    return _CLOCK_NAME.search(column.base) is not None
 
 
 def names_instant(column: Column) -> bool:

@@ -34,10 +34,7 @@ def select_rows(sheet: Sheet) -> Sheet:
 
     Raises DataError if the condition is invalid (E0806), or no row meets it (E0803).
     """
-    header = parse_header(sheet.titles)
-    for text in _AND.split(sheet.options["where"]) if "where" in sheet.options else ():
-        name, relation, value = parse_condition(text)
-        column = find_column(header, name, sheet.path)
+    for text, column, relation, value in list_conditions(sheet):
         seen = list(dict.fromkeys(cells[column.index] for _, cells in sheet.sample))
         if relation in _ORDERS:
             rows = list(sheet.rows)
@@ -48,7 +45,14 @@ def select_rows(sheet: Sheet) -> Sheet:
         if not sheet.sample:
             help = f"the column {column.text} has {list_first(seen, _LISTED_VALUES)}"
             raise make_error(DataError, "E0803", f"no row of {sheet.path} has {text}", help=help)
-    return _leave_out_job_steps(sheet, header)
+    return _leave_out_job_steps(sheet, parse_header(sheet.titles))
+
+
+def list_conditions(sheet: Sheet) -> Iterator[tuple[str, Column, str, str]]:
+    """Yield the text, the column, the relation and the value of each condition of ``where``."""
+    for text in _AND.split(sheet.options["where"]) if "where" in sheet.options else ():
+        name, relation, value = parse_condition(text)
+        yield text, find_column(parse_header(sheet.titles), name, sheet.path), relation, value
 
 
 def _leave_out_job_steps(sheet: Sheet, header: Sequence[Column]) -> Sheet:

@@ -14,6 +14,7 @@ from spn.traces.labels import CELL_UNITS, is_index
 from spn.traces.tables.columns import OPERATION_COLUMNS, is_known_column
 from spn.traces.tables.footer import MAX_FOOTER, STATISTIC, TOTAL, find_footer
 from spn.traces.tables.notation import MISSING, is_number, is_value
+from spn.traces.tables.totals import MAX_WIDTH, Tally, refuse_stray_row
 
 Row = tuple[int, list[str]]  # line number and cells
 Report = Callable[..., object]  # takes the arguments of `Table.problem`
@@ -195,6 +196,16 @@ class _RowCleaner:
             and {name.lower() for name in self.titles}.isdisjoint(OPERATION_COLUMNS)
             and not self.has_names
         )
+        is_narrow = (
+            self.has_labels or title.lower() == "name"
+        ) and 1 < self.width - self.margin <= MAX_WIDTH
+        columns = (
+            zip(*map(self._pad, body), strict=True) if is_narrow and not self.is_numbered else ()
+        )
+        self.tally = Tally(
+            (i for i, texts in enumerate(columns) if 2 * sum(map(is_value, texts)) > len(texts)),
+            may_name_operations=not self.has_labels,
+        )
 
     def clean(self, rows: Iterator[Row]) -> Iterator[Row]:
         # The last rows are held back, with enough data above them to compare a footer with.
@@ -202,10 +213,19 @@ class _RowCleaner:
         last = list(islice(rows, size))
         while following := list(islice(rows, size)):
             last += following
-            yield from self._filter(last[:-size])
+            data = list(self._filter(last[:-size]))
+            self.tally.add(data)
+            yield from data
             del last[:-size]
         padded = [(line, self._pad(cells)) for line, cells in last]
+        uncounted = self.tally.find_uncounted(padded)
+        for position in uncounted or ():
+            self._leave_out("summary row", *last[position])
+        if uncounted:
+            del last[uncounted.start : uncounted.stop], padded[uncounted.start : uncounted.stop]
         start = find_footer(padded, self.titles[self.margin :], self.path)
+        if uncounted is None:
+            refuse_stray_row(padded, start, self.path)
         yield from self._filter(last[:start])
         for row in last[start:]:
             self._leave_out("summary row", *row)

@@ -147,3 +147,43 @@ def test_steps_per_second_are_a_sum_unless_workers_are_synchronous():
 def test_errors_name_the_cause(tmp_path, text, message):
     with pytest.raises(spn.DataError, match=message):
         read(write(tmp_path, text))
+
+
+def write_pairs(tmp_path, title, labels, ratio):
+    """Write two runs for each of two sizes, of which the second takes `ratio` times as long."""
+    times = [(2, 1), (2, ratio), (8, 1.25), (8, 1.25 * ratio)]
+    rows = (f"{label},{n},{s}" for label, (n, s) in zip(labels.split(), times, strict=True))
+    return write(tmp_path, "\n".join([f"{title},gpus,step_s", *rows]))
+
+
+@pytest.mark.parametrize(
+    ("title", "labels", "ratio"),
+    [
+        ("model", "resnet50 bert resnet50 bert", 1.01),
+        ("Model name", "resnet50 resnet50 bert bert", 1),
+        ("job", "resnet50 bert resnet50 bert", 2),
+        ("name", "resnet_2 bert_2 resnet_8 bert_8", 2),
+        ("hidden", "768 1024 768 1024", 2),
+    ],
+)
+def test_runs_of_several_jobs_are_refused(tmp_path, title, labels, ratio):
+    with pytest.raises(spn.DataError, match=rf"several jobs.*\n.*delete the column {title}"):
+        read(write_pairs(tmp_path, title, labels, ratio))
+
+
+@pytest.mark.parametrize(
+    ("title", "labels", "ratio"),
+    [
+        ("model", "bert BERT bert bert", 1.3),
+        ("seed", "1 2 1 2", 1.3),
+        ("run", "a b a b", 1.3),
+        ("date", "2026-03-01 2026-03-02 2026-03-01 2026-03-02", 1.3),
+        ("note", "fine slow fine slow", 1.3),
+        ("job", "job-11 job-12 job-13 job-14", 1.3),
+        ("efficiency", "0.98 0.75 0.8 0.6", 1.3),
+        ("user", "ann bob ann bob", 1.05),
+    ],
+)
+def test_repetitions_are_averaged(tmp_path, title, labels, ratio):
+    runs, _ = read(write_pairs(tmp_path, title, labels, ratio))
+    assert [run.value for run in runs] == pytest.approx([1 + 1 / ratio, 3.2 * (1 + 1 / ratio)])

@@ -47,3 +47,47 @@ def test_censored_rows_are_no_group_that_differs(tmp_path):
     path = write(tmp_path, "5000")
     assert "groups differ" in str(spn.fit(path, "exp").warnings)
     assert "groups differ" not in str(spn.fit(path, "exp", censored="status=Timeout").warnings)
+
+
+def write_jobs(tmp_path, *ends, done="COMPLETED", title="elapsed_s"):
+    rows = [f"{done},{s}" for s in SECONDS]
+    (path := tmp_path / "t.csv").write_text("\n".join([f"State,{title}", *rows, *ends]))
+    return path
+
+
+@pytest.mark.parametrize("state", ["RUNNING", "Open", "In Progress", "in_progress", "PENDING"])
+def test_unfinished_row_is_asked_about(tmp_path, state):
+    path = write_jobs(tmp_path, f"{state},600")
+    with pytest.raises(spn.DataError, match=rf"1 unfinished row .* line 62.*\n.*State={state}"):
+        spn.fit(path, "exp")
+    total = SECONDS.sum()
+    for options, mean in [
+        ({"censored": f"State={state}"}, (total + 600) / 60),
+        ({"censored": "0"}, (total + 600) / 61),
+        ({"where": f"State=COMPLETED|{state}"}, (total + 600) / 61),
+        ({"where": f"State!={state}"}, total / 60),
+    ]:
+        assert spn.fit(path, "exp", **options).mean == pytest.approx(mean)
+
+
+def test_every_unfinished_state_needs_an_answer(tmp_path):
+    path = write_jobs(tmp_path, "RUNNING,600", "PENDING,0", "FAILED,5")
+    for options in ({"censored": "State=RUNNING"}, {"where": "State!=FAILED"}):
+        with pytest.raises(spn.DataError, match=r"State=RUNNING\|PENDING"):
+            spn.fit(path, "exp", **options)
+    fit = spn.fit(path, "exp", censored="State=RUNNING|PENDING")
+    assert fit.mean == pytest.approx((SECONDS.sum() + 605) / 61)
+
+
+@pytest.mark.parametrize(
+    ("end", "layout", "added"),
+    [
+        ("CANCELLED by 7,600", {}, [600]),
+        ("Open,", {}, []),
+        ("RUNNING,600", {"title": "wait_s"}, [600]),
+        ("Running,600", {"done": "Idle"}, [600]),
+    ],
+)
+def test_finished_times_need_no_option(tmp_path, end, layout, added):
+    fit = spn.fit(write_jobs(tmp_path, end, **layout), "exp")
+    assert fit.mean == pytest.approx(np.mean([*SECONDS, *added]))

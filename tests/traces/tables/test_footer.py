@@ -1,5 +1,7 @@
 """A block of statistics below the data is left out as a whole, and no row of data with it."""
 
+import re
+
 import numpy as np
 import pytest
 
@@ -13,10 +15,11 @@ NAMES = "name,wait_s", "Ann,{s}"
 
 
 def read(tmp_path, layout, end, n=40):
-    """Return the durations after those of the n rows of data, and the warnings."""
+    """Return the durations after those of the n rows of data, and the warnings. SUM is their sum."""
     header, row = layout
     seconds = np.random.default_rng(3).integers(20, 3000, n).tolist()
     rows = (row.format(i=i, s=s) for i, s in enumerate(seconds))
+    end = re.sub(r"SUM\+(\d+)", lambda match: str(sum(seconds) + int(match[1])), end)
     (path := tmp_path / "t.csv").write_text("\n".join([header, *rows, end]))
     trace = spn.read_trace(path, column="wait_s")
     values = durations(trace)[0].tolist()
@@ -41,6 +44,12 @@ def read(tmp_path, layout, end, n=40):
         (AGENTS, "\nMin,1\nMean,12\nTimeouts,48"),
         (AGENTS, "Mean,12\nMax,99"),
         (NAMES, "\nTotal,9000\nTimeouts,48"),
+        (IDS, "Timeouts,48\nTotal,SUM+0"),
+        (AGENTS, "Timeouts,48\nSLA,1500\nTotal,SUM+0"),
+        (AGENTS, "\nTimeouts,48\nTotal,SUM+0"),
+        (("wait_s,agent", "{s},Ann"), "48,Timeouts\nSUM+0,Total"),
+        (NAMES, "Aggregated,12"),
+        (("Type,Name,wait_s", "GET,/p{i},{s}"), ",Aggregated,12"),
     ],
 )
 def test_footer_is_left_out(tmp_path, layout, footer, n):
@@ -58,12 +67,14 @@ def test_footer_is_left_out(tmp_path, layout, footer, n):
         (WIDE, "Total,,,9000\nR-41,/cart,OK,7\nretry,/cart,OK,8", [7, 8]),
         (("wait_s,agent", "{s},Ann"), "7,Max", [7]),
         (("id,agent,wait_s", "{i},Ann,{s}"), "40,Max,7", [7]),
-        (IDS, "Other,7\nTotal,9000", [7]),
+        (IDS, "Other,7\nTotal,SUM+7", [7]),
         (IDS, "Total,9000\nR-41,7\nTotal,7\nTimeouts,48", [7]),
         (AGENTS, "Max,7\nZoe,8", [7, 8]),
         (AGENTS, "Max,7\nMax,8\nTotal,9000", [7, 8]),
-        (AGENTS, "\nAnn,6\nZoe,7\nTotal,9000", [6, 7]),
-        (AGENTS, "Zoe,7\nTotal,9000", [7]),
+        (AGENTS, "\nAnn,6\nZoe,7\nTotal,SUM+13", [6, 7]),
+        (AGENTS, "Zoe,7\nTotal,SUM+7", [7]),
+        (NAMES, "Zoe,7\nTotal,SUM+7", [7]),
+        (IDS, "R-41,7\nTotal,SUM+0", [7]),
         (AGENTS, "Max,6\nZoe,7\nTotal,9000", [6, 7]),
         (AGENTS, "\nTotal,9000\nZoe,7\nTotal,7", [7]),
         (AGENTS, "Subtotal,9000\nZoe,7", [7]),
@@ -83,3 +94,39 @@ def test_label_in_the_first_row_of_its_group(tmp_path):
 def test_name_beside_a_total_is_asked_about(tmp_path, footer):
     with pytest.raises(spn.DataError, match=r"line 43: 'Timeouts' may be data, or .* 'Total'"):
         read(tmp_path, AGENTS, footer)
+
+
+@pytest.mark.parametrize("layout", [IDS, AGENTS])
+def test_new_label_above_a_total_that_fits_no_rows(tmp_path, layout):
+    with pytest.raises(spn.DataError, match=r"line 42: 'Timeouts' may be data.* not the sum"):
+        read(tmp_path, layout, "Timeouts,48\nTotal,9000")
+
+
+@pytest.mark.parametrize("end", ["Total,SUM+0", "Timeouts,48\nTotal,SUM+0"])
+def test_total_among_names_is_no_operation(tmp_path, end):
+    assert read(tmp_path, NAMES, end)[0] == []
+
+
+def test_total_of_rounded_cells(tmp_path):
+    seconds = np.random.default_rng(1).uniform(20, 3000, 500)
+    rows = [*(f"R-{i};{s:.1f}" for i, s in enumerate(seconds)), "Timeouts;48"]
+    text = "\n".join(["id;wait_s", *rows, f"Total;{seconds.sum():.1f}"])
+    (path := tmp_path / "t.csv").write_text(text.replace(".", ","))
+    assert durations(spn.read_trace(path))[0] == pytest.approx(seconds, abs=0.05)
+
+
+@pytest.mark.parametrize(
+    "options", [{}, {"column": "Average Response Time", "unit": "ms", "counts": "Request Count"}]
+)
+def test_statistics_of_requests_are_not_fitted(tmp_path, options):
+    times = ",".join(f"{name} Response Time" for name in ("Median", "Average", "Min", "Max"))
+    rows = [f"GET,/p{i},{50 + i * i},{20 + i},{25 + i},5,900" for i in range(9)]
+    text = "\n".join([f"Type,Name,Request Count,{times}", *rows, ",Aggregated,654,24,30,5,900"])
+    (path := tmp_path / "load_stats.csv").write_text(text)
+    with pytest.raises(spn.DataError, match=r"statistics, not single durations.*\n.*each request"):
+        spn.fit(path, **options)
+
+
+def test_limits_of_buckets_are_no_statistics(tmp_path):
+    (path := tmp_path / "t.csv").write_text("min_s,max_s,count\n0,1,6\n1,3,2")
+    assert spn.fit(path, "exp", column="max_s", counts="count").mean == pytest.approx(1.5)

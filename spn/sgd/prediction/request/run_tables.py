@@ -9,6 +9,7 @@ from __future__ import annotations
 import difflib
 import os
 import re
+from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from itertools import filterfalse
 from pathlib import Path
@@ -18,6 +19,7 @@ import numpy as np
 
 from spn.core.errors import DataError, SpnError
 from spn.core.files import StrPath
+from spn.core.formatting import list_first
 from spn.sgd.prediction.request.run_speeds import (
     AMOUNT,
     SPEED_HELP,
@@ -49,6 +51,11 @@ _DESCRIPTIVE = re.compile(
     r"(?i)(?!.*per[\W_])(.*[\W_])?(run|id|name|label|note|comment|description|date|timestamp|seed|trial|repeat"
     r"|repetition|job|case|host|file|path|url|loss|std)s?|(mean|median|std|p\d\d|run)[\W_].*|"
 )
+# Rows that differ in such a column are of different jobs, even if they are equally fast.
+_JOB = re.compile(r"(.+ )?(model|arch|architecture|workload|benchmark|dataset|precision)( name)?")
+# Unlike the other descriptive columns, these may name either a job or one of its repetitions.
+_TITLE = re.compile(r"(job|case|experiment|config)( name)?|name|label")
+_DISTINCT_RATIO = 1.15  # a judgement: repetitions of one job rarely differ by more
 # "8=0.9s" or "fsdp:8=72000tokens/s", and "72,000 tokens/s on 8 GPUs"
 _ASSIGNED = re.compile(r"(?:(?P<mechanism>[^=:]+):)?\s*(?P<workers>\d+)\s*[=:]\s*(?P<value>.+)")
 _SPOKEN = re.compile(r"(?P<value>.+) on (?P<workers>\d+)(?i: (?:gpu|worker|device|rank)s?)?")
@@ -161,13 +168,70 @@ def _convert_columns(
     # A median or a running mean need not agree with the step time.
     speeds = [s for s in speeds if not parse_label(s.column.text).is_mean] or speeds[:1]
     units = next((s.texts for s in columns if s.column.text.lower() in ("unit", "units")), None)
-    for series in speeds:
-        _add_cells(rows, series, read_speeds(series, units, is_alone=len(speeds) == 1))
     if not speeds:
         raise _make_header_error(columns, "no column for the speed")
-    titles = [s.column.text for s in unused if not _add_batch(rows, s)]
+    measurements = [read_speeds(s, units, is_alone=len(speeds) == 1) for s in speeds]
+    unused = [s for s in unused if not _add_batch(rows, s)]
+    for series in unused:
+        _require_one_job(series, rows, measurements[0])
+    for series, cells in zip(speeds, measurements, strict=True):
+        _add_cells(rows, series, cells)
+    titles = [s.column.text for s in unused]
     warnings += _describe_unused([t for t in titles if t.lower() != "unit"], parameters)
     return rows
+
+
+def _require_one_job(series: Series, settings: list[Row], speeds: list[Row]) -> None:
+    """Raise DataError (E0842) if a column that is no setting shows that the rows are of several jobs."""
+    labels = ["" if text in MISSING else text.casefold() for text in series.texts]
+    names = {label: text for label, text in zip(labels, series.texts, strict=True) if label}
+    title = series.column.text
+    words = " ".join(split_words(title))
+    if len(names) < 2:
+        return
+    # A row with its own computing time describes its job.
+    if _JOB.fullmatch(words) and not all("compute" in row for row in settings):
+        evidence = f"{title} is {list_first(list(names.values()), 3)}"
+    elif _may_name_jobs(series, words, [row["workers"] for row in settings]) and (
+        pair := _find_distinct(labels, settings, speeds)
+    ):
+        evidence = " and ".join(f"{series.texts[i]} (line {series.lines[i]})" for i in pair[:2])
+        evidence = f"with the same settings, {title} {evidence} differ {pair[2]:.3g}-fold in speed"
+    else:
+        return
+    help = (
+        f"keep only the rows of the job to predict, or delete the column {title} if all rows "
+        "repeat one job"
+    )
+    raise make_run_error(series.sheet.path, f"seems to have runs of several jobs: {evidence}", help)
+
+
+def _may_name_jobs(series: Series, words: str, workers: list[float]) -> bool:
+    """Rule out a column that marks repetitions, holds IDs, or reports a further result."""
+    if _DESCRIPTIVE.fullmatch(series.column.text) and not _TITLE.fullmatch(words):
+        return False
+    content = classify_column(series.texts)
+    has_names = content is Content.TEXT and len({re.sub(r"\d", "", t) for t in series.texts}) > 1
+    # Labels that differ only in numbers, such as 7B and 13B, show by recurring at other sizes.
+    recurs = len(set(zip(series.texts, workers, strict=True))) >= 1.5 * len(set(series.texts))
+    return content is not Content.DATE and (has_names or recurs)
+
+
+def _find_distinct(
+    labels: list[str], settings: list[Row], speeds: list[Row]
+) -> tuple[int, int, float] | None:
+    """Return two rows with equal settings whose labels set their speeds apart, and by what factor."""
+    groups = defaultdict[object, dict[str, list[tuple[float, int]]]](dict)
+    for i, (label, row, speed) in enumerate(zip(labels, settings, speeds, strict=True)):
+        for unit, value in speed.items():
+            if label and value > 0:
+                groups[unit, *row.items()].setdefault(label, []).append((value, i))
+    for group in groups.values():
+        low, i = min(map(max, group.values()))
+        high, j = max(map(min, group.values()))
+        if high > _DISTINCT_RATIO * low:
+            return min(i, j), max(i, j), high / low
+    return None
 
 
 def _read_sizes(columns: list[Series]) -> tuple[list[Row], list[Column]]:
