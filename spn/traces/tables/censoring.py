@@ -73,7 +73,9 @@ def require_finished(series: Series, meaning: Meaning, times: Times, flags: Flag
         return
     title = series.column.text
     found = "|".join(dict.fromkeys(series.texts[row] for row in rows))
-    marked = "|".join(dict.fromkeys([*(series.texts[r] for r in np.flatnonzero(flags)), found]))
+    marked = "|".join(
+        dict.fromkeys([*(series.texts[r] for r in np.flatnonzero(flags).tolist()), found])
+    )
     raise make_meaning_error(
         f"{series.sheet.path} has {count(len(rows), 'unfinished row')} ({title} {found}, first in "
         f"line {series.lines[rows[0]]}), so {meaning} may be only the time so far",

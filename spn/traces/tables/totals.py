@@ -76,7 +76,8 @@ def refuse_stray_row(rows: _Rows, footer: int, path: str) -> None:
 def _find_total(rows: _Rows) -> int | None:
     """Return the position of the total among the last rows, unless there is one for each group."""
     totals = [k for k, (_, cells) in enumerate(rows) if TOTAL.fullmatch(_find_word(cells))]
-    return totals[0] if len(totals) == 1 and totals[0] >= max(2, len(rows) - MAX_FOOTER) else None
+    is_one_block = bool(totals) and totals[-1] - totals[0] < len(totals)
+    return totals[0] if is_one_block and totals[0] >= max(2, len(rows) - MAX_FOOTER) else None
 
 
 def _find_word(cells: Sequence[str]) -> str:
@@ -100,7 +101,7 @@ def _count_omitted(texts: Sequence[str], total: str, mark: str, most: int) -> in
 def _read_amount(text: str, mark: str) -> float:
     """Return a number or a clock without its unit, or 0. A wrong reading only fails to add up."""
     try:
-        parts = re.sub(rf"[^\d:{mark}-]", "", text).replace(",", ".").split(":")
+        parts = re.sub(rf"[eE](?![+-]?\d)|[^\d:{mark}eE-]", "", text).replace(",", ".").split(":")
         return reduce(lambda high, low: 60 * high + low, map(float, parts))
     except ValueError:
         return 0.0

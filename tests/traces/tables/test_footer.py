@@ -45,6 +45,7 @@ def read(tmp_path, layout, end, n=40):
         (AGENTS, "Mean,12\nMax,99"),
         (NAMES, "\nTotal,9000\nTimeouts,48"),
         (IDS, "Timeouts,48\nTotal,SUM+0"),
+        (IDS, "Timeouts,4.8E+01\nTotal,SUM+0\nGrand total,9000"),
         (AGENTS, "Timeouts,48\nSLA,1500\nTotal,SUM+0"),
         (AGENTS, "\nTimeouts,48\nTotal,SUM+0"),
         (("wait_s,agent", "{s},Ann"), "48,Timeouts\nSUM+0,Total"),

@@ -14,6 +14,7 @@ from collections.abc import Collection, Iterator, Mapping
 from itertools import filterfalse
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+from unicodedata import normalize
 
 import numpy as np
 
@@ -183,7 +184,9 @@ def _convert_columns(
 
 def _require_one_job(series: Series, settings: list[Row], speeds: list[Row]) -> None:
     """Raise DataError (E0842) if a column that is no setting shows that the rows are of several jobs."""
-    labels = ["" if text in MISSING else text.casefold() for text in series.texts]
+    labels = [
+        "" if text in MISSING else normalize("NFKC", text).casefold() for text in series.texts
+    ]
     names = {label: text for label, text in zip(labels, series.texts, strict=True) if label}
     title = series.column.text
     words = " ".join(split_words(title))
