@@ -35,5 +35,5 @@ def refuse_statistics(sample: Sample, columns: Sequence[Column]) -> None:
             f"{sample.sheet.path} holds statistics, not single durations: each row has "
             f"{size.text} and {list_first(peers, 3)}",
             help="export one row for each request, or write a distribution with the reported mean "
-            "in the model, such as exp(mean = 120 ms)",
+            "in the model, such as exp(mean = 120 ms); --column fits the statistic itself",
         )

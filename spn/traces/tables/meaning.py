@@ -176,7 +176,8 @@ def _find_whole_step(sample: Sample, columns: Sequence[Column]) -> list[Column]:
 
 def _interpret(sample: Sample, column: Column, *, is_named: bool) -> Meaning:
     """Decide whether one column holds durations or the readings of a clock."""
-    refuse_statistics(sample, [column])
+    if not is_named:
+        refuse_statistics(sample, [column])
     if sample.has_timestamps(column):
         return _take_differences(sample, column)
     is_rising = sample.is_rising(column)

@@ -116,16 +116,15 @@ def test_total_of_rounded_cells(tmp_path):
     assert durations(spn.read_trace(path))[0] == pytest.approx(seconds, abs=0.05)
 
 
-@pytest.mark.parametrize(
-    "options", [{}, {"column": "Average Response Time", "unit": "ms", "counts": "Request Count"}]
-)
-def test_statistics_of_requests_are_not_fitted(tmp_path, options):
+def test_statistics_of_requests_are_fitted_only_by_name(tmp_path):
     times = ",".join(f"{name} Response Time" for name in ("Median", "Average", "Min", "Max"))
     rows = [f"GET,/p{i},{50 + i * i},{20 + i},{25 + i},5,900" for i in range(9)]
     text = "\n".join([f"Type,Name,Request Count,{times}", *rows, ",Aggregated,654,24,30,5,900"])
     (path := tmp_path / "load_stats.csv").write_text(text)
     with pytest.raises(spn.DataError, match=r"statistics, not single durations.*\n.*each request"):
-        spn.fit(path, **options)
+        spn.fit(path)
+    named = spn.fit(path, "exp", column="Average Response Time", unit="ms", counts="1")
+    assert named.mean == pytest.approx(0.029)  # 25 to 33 ms, without the row Aggregated
 
 
 def test_limits_of_buckets_are_no_statistics(tmp_path):

@@ -50,7 +50,12 @@ from spn.sgd.prediction.request.run_speeds import (
     Row,
     make_run_error,
 )
-from spn.sgd.prediction.request.run_tables import DEVICE_BATCH, NODES, list_rows
+from spn.sgd.prediction.request.run_tables import (
+    DEVICE_BATCH,
+    MAX_REPETITION_RATIO,
+    NODES,
+    list_rows,
+)
 from spn.sgd.reading.read import analyse_records
 from spn.sgd.reading.sources import Sources, read_run
 
@@ -62,7 +67,6 @@ type Measured = RunSource | Sequence[RunSource]
 
 # These limits are judgements.
 MAX_DISAGREEMENT = 1.05  # between the columns of one run, which may be rounded
-MAX_REPETITION_RATIO = 1.15  # Runs that differ by more probably had different settings.
 MAX_SIZE_DIFFERENCE = 0.02  # between the gradients in two recordings of one job
 
 

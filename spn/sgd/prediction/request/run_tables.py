@@ -56,7 +56,7 @@ _DESCRIPTIVE = re.compile(
 _JOB = re.compile(r"(.+ )?(model|arch|architecture|workload|benchmark|dataset|precision)( name)?")
 # Unlike the other descriptive columns, these may name either a job or one of its repetitions.
 _TITLE = re.compile(r"(job|case|experiment|config)( name)?|name|label")
-_DISTINCT_RATIO = 1.15  # a judgement: repetitions of one job rarely differ by more
+MAX_REPETITION_RATIO = 1.15  # a judgement: repetitions of one job rarely differ by more
 # "8=0.9s" or "fsdp:8=72000tokens/s", and "72,000 tokens/s on 8 GPUs"
 _ASSIGNED = re.compile(r"(?:(?P<mechanism>[^=:]+):)?\s*(?P<workers>\d+)\s*[=:]\s*(?P<value>.+)")
 _SPOKEN = re.compile(r"(?P<value>.+) on (?P<workers>\d+)(?i: (?:gpu|worker|device|rank)s?)?")
@@ -232,7 +232,7 @@ def _find_distinct(
     for group in groups.values():
         low, i = min(map(max, group.values()))
         high, j = max(map(min, group.values()))
-        if high > _DISTINCT_RATIO * low:
+        if high > MAX_REPETITION_RATIO * low:
             return min(i, j), max(i, j), high / low
     return None
 
