@@ -301,13 +301,14 @@ def _resolve_given(inputs: Inputs, mechanism: Mechanism, devices: int) -> Inputs
 
 
 def _hides_overlap(job: Profile) -> bool:
-    """Return whether a recording leaves open if transfers overlap the computation.
+    """Return whether a log or table leaves open if transfers overlap the computation.
 
-    Such a job is taken to overlap them as DDP does, like one without a recording. A measured link
-    or a timer of the communication rests on transfers that were not hidden.
+    Its job is taken to overlap them as DDP does, like one whose step time the user types. A timer
+    of the communication shows transfers that were not hidden. A profiler's trace without gradients
+    keeps one layer, which predicts the jobs under "GPU jobs" in docs/validation.md better.
     """
     is_timed = any(timers.communication for timers in job.timers.values())
-    return not (job.has_layers or job.link or is_timed or job.lacks_overlap)
+    return bool(job.source) and not (job.has_layers or job.link or is_timed or job.lacks_overlap)
 
 
 def _overlaps_by_layer(mechanism: Mechanism) -> bool:
