@@ -7,21 +7,29 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Annotated, Any, Literal
 
+import numpy as np
 from typer import Argument
 
 from spn.cli.codes import Code
 from spn.cli.command import TableCommand, Verbose, option
 from spn.cli.inputs import trace_path
 from spn.cli.terminal import print_blocks, print_json, print_note
+from spn.core.arrays import Flags, Floats
 from spn.core.display import ResultBlock
 from spn.core.errors import DataError, SpnError, make_error
 from spn.core.formatting import count, number
 from spn.core.shell import format_command
 from spn.core.table import Align, Column, Table
 from spn.lang.distribution_files import FILE_OPTIONS
-from spn.traces.fitting import Bootstrap, Fit, bootstrap, durations, fit_file
-from spn.traces.fitting.inputs import has_one_duration, read_named, require_durations
+from spn.traces.fitting import Bootstrap, Fit, bootstrap, fit_file
+from spn.traces.fitting.inputs import (
+    has_one_duration,
+    read_named,
+    require_durations,
+    select_durations,
+)
 from spn.traces.fitting.options import RANKED_FAMILIES
+from spn.traces.fitting.resample import select_fitted
 from spn.traces.records import Trace
 from spn.traces.statistics import duration_statistics, statistics_table
 from spn.traces.steps import PHASES, steps
@@ -100,15 +108,17 @@ class FitDurations(TableCommand):
         data = fit.to_dict() if self.json else {}
         blocks = [] if self.json else list(self._describe(fit))
         if self.bootstrap is not None:
+            x, cut = self._sample(fit)
             data["bootstrap"], table = _summarise_bootstrap(
-                bootstrap(fit, self._sample(fit), self.bootstrap)
+                bootstrap(fit, x, self.bootstrap, censored=cut)
             )
             blocks.append(table)
         if self.plot:
             from spn.viz.diagram.labels import distribution_text
             from spn.viz.plot import Plot, fit_charts
 
-            charts = fit_charts(self._sample(fit), fit.distribution.cdf, fit.distribution.quantile)
+            x, cut = self._sample(fit)
+            charts = fit_charts(x, fit.distribution.cdf, fit.distribution.quantile, cut)
             Plot(
                 charts, f"{fit.source.rpartition(' in ')[0]}: {distribution_text(fit.distribution)}"
             ).save(self.plot)
@@ -119,10 +129,14 @@ class FitDurations(TableCommand):
     def _list_reading(self) -> dict[str, str]:
         return self.reader_options() | self.values("censored")
 
-    def _sample(self, fit: Fit) -> list[float]:
-        trace, name = read_named(trace_path(self.file), self.name, self._list_reading())
-        values, _ = durations(trace, name, self.mark)
-        return list(values[(values > 0) | bool(fit.zeros)].tolist())
+    def _sample(self, fit: Fit) -> tuple[Floats, Flags]:
+        """Return the durations behind a fit, and which of them are censored."""
+        path = trace_path(self.file)
+        selected = select_durations(path, self.name, self.mark, self._list_reading())
+        x = selected.durations
+        cut = np.zeros(len(x), dtype=bool) if selected.censored is None else selected.censored
+        is_used = select_fitted(fit, x, cut)
+        return x[is_used], cut[is_used]
 
     def _describe(self, fit: Fit) -> Iterator[ResultBlock]:
         options = self.values(*FILE_OPTIONS["fit"]) | self.reader_options()

@@ -31,6 +31,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
+from spn.core.arrays import Flags, Floats
 from spn.core.errors import AnalysisError, make_error, suggest
 from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.files import StrPath
@@ -522,39 +523,61 @@ def _downsample(times: Any, values: Any) -> Any:
 
 
 def fit_charts(
-    durations: Sequence[float],
+    durations: Sequence[float] | Floats,
     cdf: Callable[[Any], Any],
     quantile: Callable[[Any], Any],
+    censored: Flags | None = None,
 ) -> tuple[Chart, Chart]:
     """Build a CDF plot and a Q-Q plot of a fitted distribution.
 
     ``durations`` is a non-empty sample in seconds; ``cdf`` and ``quantile`` are vectorised. The
     Q-Q plot has a pointwise 95 % band and at most 1000 points, including both tails. Axes are
     logarithmic if the positive data span a ratio above :data:`LOG_SCALE_RATIO`.
+
+    ``censored`` marks right-censored durations. They are not drawn, but set the probabilities of
+    the others through the Kaplan-Meier estimate.
     """
-    data = np.sort(np.asarray(durations, dtype=float))
+    from spn.traces.fitting.censored import kaplan_meier
+
+    data = np.asarray(durations, dtype=float)
+    cut = np.zeros(len(data), dtype=bool) if censored is None else censored
+    order = np.lexsort((cut, data))
+    data, cut = data[order], cut[order]
+    # Ranks have no ties, so that each complete duration gets its own probability.
+    _, levels = kaplan_meier(np.arange(len(data), dtype=float), cut)
     name, factor = common_unit([np.median(data)], TIME)
     positive = data[data > 0]
     log = bool(len(positive) and data[-1] > LOG_SCALE_RATIO * positive[0])
     return (
-        _cdf_chart(data, cdf, name, factor, log),
-        _quantile_chart(data, quantile, name, factor, log),
+        _cdf_chart(data, cut, levels, cdf, name, factor, log),
+        _quantile_chart(data[~cut], levels, quantile, name, factor, log),
     )
 
 
-def _cdf_chart(data: Any, cdf: Callable[[Any], Any], unit: str, factor: float, log: bool) -> Chart:
-    """Chart the empirical CDF of sorted `data`, and the fitted one over a slightly wider range."""
+def _cdf_chart(
+    data: Floats,
+    cut: Flags,
+    levels: Floats,
+    cdf: Callable[[Any], Any],
+    unit: str,
+    factor: float,
+    log: bool,
+) -> Chart:
+    """Chart the estimated CDF of sorted `data`, and the fitted one over a slightly wider range."""
     ends = data[0] - 0.05 * (data[-1] - data[0]), data[-1] + 0.05 * (data[-1] - data[0])
     grid = np.linspace(*ends, 400)
     if log:
         grid = np.geomspace(data[data > 0][0] / 1.2, data[-1] * 1.2, 400)
     grid = grid[grid >= 0]
-    indices = _quantile_indices(len(data))
+    indices = _quantile_indices(len(levels))
+    x, y = data[~cut][indices], levels[indices]
+    if cut[-1]:
+        x, y = np.append(x, data[-1]), np.append(y, y[-1])
     steps = Series(
-        name=f"data, n = {number(len(data))}",
+        name=f"{'Kaplan-Meier' if cut.any() else 'data'}, n = {number(len(data))}",
         kind="step",
-        x=_to_floats(data[indices] / factor),
-        y=_to_floats((indices + 1) / len(data)),
+        x=_to_floats(x / factor),
+        y=_to_floats(y),
     )
     distribution = Series(
         name="fitted", kind="curve", x=_to_floats(grid / factor), y=_to_floats(cdf(grid))
@@ -569,18 +592,22 @@ def _cdf_chart(data: Any, cdf: Callable[[Any], Any], unit: str, factor: float, l
 
 
 def _quantile_chart(
-    data: Any, quantile: Callable[[Any], Any], unit: str, factor: float, log: bool
+    data: Floats,
+    levels: Floats,
+    quantile: Callable[[Any], Any],
+    unit: str,
+    factor: float,
+    log: bool,
 ) -> Chart:
-    """Chart sorted `data` against the fitted quantiles (a Q-Q plot).
+    """Chart sorted `data`, whose estimated CDF is `levels`, against the fitted quantiles.
 
     If the fit is right, the points lie near the diagonal, and each is within the band with a
     probability of about 95 %. Unlike the CDF, this chart shows a wrong tail clearly.
     """
     indices = _quantile_indices(len(data))
-    fitted = np.asarray(quantile((indices + 0.5) / len(data))) / factor
-    low, high = (
-        np.asarray(quantile(p)) / factor for p in _order_statistic_band(indices, len(data))
-    )
+    middles = (levels + np.append(0.0, levels[:-1])) / 2
+    fitted = np.asarray(quantile(middles[indices])) / factor
+    low, high = (np.asarray(quantile(p)) / factor for p in _order_statistic_band(levels, indices))
     ends = min(data[0] / factor, fitted[0]), max(data[-1] / factor, fitted[-1])
     x = _to_floats(fitted)
     series = (
@@ -616,11 +643,18 @@ def _quantile_indices(n: int) -> Any:
     return np.unique([*range(50), *spread, *range(n - 50, n)])
 
 
-def _order_statistic_band(index: Any, n: int) -> tuple[Any, Any]:
-    """Return the 2.5 % and 97.5 % quantiles of uniform order statistics, with `index` from 0.
+def _order_statistic_band(levels: Floats, indices: Any) -> tuple[Any, Any]:
+    """Return the 2.5 % and 97.5 % quantiles of the true CDF at some of its estimates, `levels`.
 
-    The k-th smallest of n uniform values has the distribution Beta(k, n + 1 - k).
+    The k-th smallest of n uniform values has the distribution Beta(k, n + 1 - k). With censoring,
+    n is the size of a complete sample that has the variance of Greenwood's formula.
     """
     from scipy.special import betaincinv
 
-    return betaincinv(index + 1, n - index, 0.025), betaincinv(index + 1, n - index, 0.975)
+    after = 1 - levels
+    before = np.append(1.0, after[:-1])
+    with np.errstate(divide="ignore", invalid="ignore"):
+        greenwood = np.cumsum((before - after) ** 2 / (before * after))
+        n = np.where(after > 0, levels / (after * greenwood), 1 / before)[indices]
+    k = n * levels[indices]
+    return betaincinv(k, n + 1 - k, 0.025), betaincinv(k, n + 1 - k, 0.975)

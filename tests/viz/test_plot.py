@@ -125,6 +125,28 @@ def test_quantiles_of_a_sample_of_the_distribution_itself_lie_on_the_diagonal() 
     assert all(a < y < b for a, y, b in zip(band.low, points.y, band.high, strict=True))
 
 
+def test_fit_charts_use_the_kaplan_meier_estimate() -> None:
+    from scipy import stats
+
+    x, limit = np.random.default_rng(1).exponential(10, (2, 400))
+    cut = x > limit
+    x = np.minimum(x, limit)
+    truth = stats.expon(scale=10)
+    cdfs, quantiles = fit_charts(x, truth.cdf, truth.ppf, cut)
+    expected = stats.ecdf(stats.CensoredData.right_censored(x, cut)).cdf
+    steps = cdfs.series[0]
+    assert steps.y == pytest.approx(expected.evaluate(steps.x))
+    _, band, points = quantiles.series
+    assert points.y == pytest.approx(np.sort(x[~cut]))
+    # In the middle, the band is Greenwood's normal interval up to one step of the estimate.
+    middle = points.y[100]
+    interval = expected.confidence_interval()
+    assert truth.cdf([band.low[100], band.high[100]]) == pytest.approx(
+        [float(end.evaluate(middle)) for end in (interval.low, interval.high)],
+        abs=steps.y[100] - steps.y[99],
+    )
+
+
 def test_the_table_behind_a_chart() -> None:
     lines = Chart(
         title="both",

@@ -2,34 +2,36 @@
 
 Complete observations contribute their density and censored ones their survival probability
 (Kalbfleisch and Prentice, The Statistical Analysis of Failure Time Data, 2nd ed. (2002),
-chapter 3). The exponential rate has a closed form. SciPy fits the other families, except the
-hyperexponential, which SciPy does not have.
+chapter 3). The exponential rate has a closed form, and the mixtures use their EM algorithms. The
+other likelihoods are maximised numerically, on binned durations.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from typing import Any
 
 import numpy as np
 
 from spn.core.arrays import Flags, Floats
 from spn.core.distributions.base import Distribution
-from spn.core.distributions.empirical import Empirical
 from spn.core.distributions.erlang import Erlang
 from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.gamma import Gamma
 from spn.core.distributions.hyperexponential import HyperExponential
 from spn.core.distributions.lognormal import Lognormal
+from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.weibull import Weibull
-from spn.core.expr.nodes import exact
+from spn.traces.fitting import hyper_erlang, mixtures
+from spn.traces.fitting.binning import Groups, bin_durations
 from spn.traces.fitting.density import evaluate_cdf, log_density, log_survival
 from spn.traces.fitting.errors import FitError
 
-CENSORED = ("exp", "erlang", "gamma", "lognormal", "weibull", "hyperexp")
+MIXTURES = ("hyper_erlang", "mix_lognormal")
+CENSORED = ("exp", "erlang", "gamma", "lognormal", "weibull", "hyperexp", *MIXTURES)
+BINS = 4000
 STAGES = 100  # of an Erlang distribution
-TAIL_POINTS = 32
+TAIL_POINTS = 32  # at least
 MAX_WEIGHT = 3.0
 FAR_LONGER = 1.25  # ratio to a timeout that its late enforcement does not explain
 MIN_LONGER = 30  # complete durations that can represent any number of shorter censored ones
@@ -43,23 +45,39 @@ def censored_likelihood(distribution: Distribution, x: Floats, censored: Flags) 
     )
 
 
-def estimate_censored(family: str, x: Floats, censored: Flags) -> Distribution:
+def estimate_censored(
+    family: str, x: Floats, censored: Flags, criterion: str = "aicc"
+) -> Distribution:
     """Fit one of the families in :data:`CENSORED`, or raise FitError."""
+    if family == "hyper_erlang":
+        return hyper_erlang.hyper_erlang(x, criterion, cut=censored)
+    if family == "mix_lognormal":
+        return mixtures.mixed_lognormal(x, criterion, cut=censored)
     rate = float((~censored).sum()) / float(x.sum())
     if family == "exp":
         return Exponential(rate=rate)
+    groups = bin_durations(x, BINS, censored)
     if family == "hyperexp":
-        return _fit_hyperexponential(x, censored, rate)
-    if family == "erlang":
-        return _fit_erlang(x, censored)
-    if family == "gamma":
-        shape, scale = _fit_with_scipy("gamma", x, censored)
-        return Gamma(shape=shape, scale=scale)
+        return _maximise(_build_hyperexponential, groups, 1, 2 * rate, rate / 2)
     if family == "weibull":
-        shape, scale = _fit_with_scipy("weibull_min", x, censored)
-        return Weibull(shape=shape, scale=scale)
-    sigma, median = _fit_with_scipy("lognorm", x, censored)
-    return Lognormal(mu=math.log(median), sigma=sigma)
+        return _maximise(lambda k, scale: Weibull(shape=k, scale=scale), groups, 1, 1 / rate)
+    if family == "lognormal":
+        return _maximise(
+            lambda sigma, median: Lognormal(mu=math.log(median), sigma=sigma), groups, 1, 1 / rate
+        )
+    gamma = _maximise(lambda k, mean: Gamma(shape=k, scale=mean / k), groups, 1, 1 / rate)
+    return gamma if family == "gamma" else _round_to_erlang(gamma, groups)
+
+
+def reestimate_censored(
+    family: str, start: Distribution, x: Floats, censored: Flags
+) -> Distribution:
+    """Fit a family to other durations. A mixture keeps the structure of `start`."""
+    if family not in MIXTURES:
+        return estimate_censored(family, x, censored)
+    assert isinstance(start, Mixture)
+    refit = hyper_erlang.refit if family == "hyper_erlang" else mixtures.refit
+    return refit(start, x, censored)
 
 
 def kaplan_meier(x: Floats, censored: Flags) -> tuple[Floats, Floats]:
@@ -95,16 +113,36 @@ def unobserved_share(x: Floats, censored: Flags) -> float:
     return float(_redistribute(x, censored)[2].sum())
 
 
-def complete_kaplan_meier(x: Floats, censored: Flags, model: Distribution) -> Empirical:
+def censor_late(x: Floats, censored: Flags) -> tuple[Floats, Flags]:
+    """Censor the durations that ended just after a timeout, at that timeout.
+
+    Otherwise the likelihood is highest if all that timed out were about to end like them.
+    """
+    values, _, lost = _redistribute(x, censored)
+    timeout = values[np.argmax(lost > 0)]
+    is_near = (x >= timeout) & (x <= FAR_LONGER * timeout)
+    is_late = is_near & ~censored & (x > timeout)
+    # Unlike censoring at scattered times, a timeout ends nearly all the durations that reach it.
+    is_timeout = (
+        lost.any() and (is_near & censored).sum() > MAX_WEIGHT * (~censored & (x > timeout)).sum()
+    )
+    if not is_timeout or (censored | is_late).all():
+        return x, censored
+    return np.where(is_late, timeout, x), censored | is_late
+
+
+def complete_kaplan_meier(x: Floats, censored: Flags, model: Distribution) -> Groups:
     """Return the Kaplan-Meier distribution, with the tail of `model` for the unobserved share."""
     values, weights, lost = _redistribute(x, censored)
     if lost.any():
         start = np.average(values, weights=lost)
-        edges = np.append(np.geomspace(1, 1e-3, TAIL_POINTS), 0.0)
+        # The steps of the tail must stay below the sampling error, or they count as a misfit.
+        n_points = max(TAIL_POINTS, math.isqrt(len(x)))
+        edges = np.append(np.geomspace(1, min(1e-3, 1 / len(x)), n_points), 0.0)
         tail = model.quantile(1 - float(model.survival(start)) * (edges[:-1] + edges[1:]) / 2)
         values = np.append(values, np.where(np.isfinite(tail), np.maximum(tail, start), start))
         weights = np.append(weights, lost.sum() * -np.diff(edges))
-    return Empirical(values=tuple(map(exact, values.tolist())), weights=tuple(weights.tolist()))
+    return Groups(values[weights > 0], weights[weights > 0])
 
 
 def censored_distance(distribution: Distribution, x: Floats, censored: Flags) -> float:
@@ -117,62 +155,54 @@ def censored_distance(distribution: Distribution, x: Floats, censored: Flags) ->
     return float(np.maximum(abs(after - fitted), abs(before - fitted))[is_reliable].max())
 
 
-def _fit_with_scipy(name: str, x: Floats, censored: Flags, **fixed: float) -> tuple[float, float]:
-    """Return the shape and the scale of a family of ``scipy.stats`` that starts at 0."""
-    from scipy import stats  # The import takes more than a second, so other fits avoid it.
-
-    def minimise_positive(loss: Callable[..., float], start: Floats, args: Any, **_: Any) -> Floats:
-        # On a logarithmic scale, the precision is the same for microseconds as for hours.
-        return np.exp(_minimise(lambda logs: loss(np.exp(logs), *args), np.log(start)))
-
-    data = stats.CensoredData.right_censored(x, censored)
-    family = getattr(stats, name)
-    shape, _, scale = family.fit(
-        data, 1.0, floc=0, scale=x.mean(), optimizer=minimise_positive, **fixed
-    )
-    return float(shape), float(scale)
-
-
-def _fit_erlang(x: Floats, censored: Flags) -> Distribution:
+def _round_to_erlang(gamma: Gamma, groups: Groups) -> Distribution:
     """Try the integers on both sides of the best shape of a gamma distribution."""
-    shape, _ = _fit_with_scipy("gamma", x, censored)
-    if shape > STAGES:
-        raise FitError(f"it would take {shape:.4g} stages")
-    candidates = []
-    for k in {max(1, math.floor(shape)), math.ceil(shape)}:
-        _, scale = _fit_with_scipy("gamma", x, censored, fa=k)
-        candidates.append(Erlang(k=k, rate=1 / scale))
-    return max(candidates, key=lambda erlang: censored_likelihood(erlang, x, censored))
+    if gamma.shape > STAGES:
+        raise FitError(f"it would take {gamma.shape:.4g} stages")
+
+    def fit_rate(k: int) -> Erlang:
+        return _maximise(lambda rate: Erlang(k=k, rate=rate), groups, k / gamma.mean())
+
+    orders = {max(1, math.floor(gamma.shape)), math.ceil(gamma.shape)}
+    return max(map(fit_rate, orders), key=lambda erlang: _binned_likelihood(erlang, groups))
 
 
-def _fit_hyperexponential(x: Floats, censored: Flags, rate: float) -> Distribution:
-    """Fit two branches, starting from equally likely ones with twice and half the `rate`."""
+def _build_hyperexponential(odds: float, first: float, second: float) -> Distribution:
+    p = odds / (1 + odds)
+    return HyperExponential(probs=(p, 1 - p), rates=(first, second))
 
-    def build(theta: Floats) -> Distribution:
-        p = 1 / (1 + math.exp(-theta[0]))
-        return HyperExponential(probs=(p, 1 - p), rates=(math.exp(theta[1]), math.exp(theta[2])))
 
-    def loss(theta: Floats) -> float:
+def _binned_likelihood(distribution: Distribution, groups: Groups) -> float:
+    """Return the mean log-likelihood of a duration."""
+    n = groups.n_complete
+    complete = log_density(distribution, groups.values[:n]) @ groups.weights[:n]
+    censored = log_survival(distribution, groups.values[n:]) @ groups.weights[n:]
+    return float(complete + censored) / groups.n
+
+
+def _maximise[D: Distribution](build: Callable[..., D], groups: Groups, *start: float) -> D:
+    """Maximise the likelihood over the positive arguments of `build`."""
+    from scipy.optimize import minimize
+
+    # Logarithms of ratios make the search the same for microseconds as for hours.
+    def build_at(logs: Floats) -> D:
+        return build(*(start * np.exp(logs)).tolist())
+
+    def loss(logs: Floats) -> float:
         try:
-            value = -censored_likelihood(build(theta), x, censored)
+            value = -_binned_likelihood(build_at(logs), groups)
         except ValueError, OverflowError:
             return math.inf
         return value if math.isfinite(value) else math.inf
 
-    return build(_minimise(loss, np.array([0.0, math.log(2 * rate), math.log(rate / 2)])))
-
-
-def _minimise(loss: Callable[[Floats], float], start: Floats) -> Floats:
-    """Minimise a negative log-likelihood, to more digits than SciPy's default of four."""
-    from scipy.optimize import minimize
-
+    simplex = np.eye(len(start) + 1, len(start), -1) / 2
     with np.errstate(all="ignore"):  # densities underflow far from the optimum
         optimum = minimize(
             loss,
-            start,
+            simplex[0],
             method="Nelder-Mead",
-            options={"xatol": 1e-9, "fatol": 1e-9, "maxiter": 4000, "maxfev": 4000},
+            options={"initial_simplex": simplex, "xatol": 1e-7, "fatol": 1e-12, "maxfev": 2000},
         )
     if not math.isfinite(optimum.fun):
         raise FitError("its likelihood of these durations is 0")
-    return np.asarray(optimum.x)
+    return build_at(optimum.x)

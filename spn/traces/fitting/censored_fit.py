@@ -6,13 +6,19 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 from dataclasses import replace
+from itertools import takewhile
 
 import numpy as np
 
 from spn.core.arrays import Flags, Floats
 from spn.core.distributions.base import Distribution
+from spn.core.distributions.empirical import Empirical
+from spn.core.distributions.mixture import Mixture
 from spn.core.errors import DataError, make_error
+from spn.core.expr.nodes import exact
+from spn.traces.fitting.binning import Groups
 from spn.traces.fitting.candidates import (
     MAX_KS,
     compare_with_sample,
@@ -23,18 +29,25 @@ from spn.traces.fitting.candidates import (
 )
 from spn.traces.fitting.censored import (
     CENSORED,
+    MIXTURES,
+    censor_late,
     censored_distance,
     censored_likelihood,
     complete_kaplan_meier,
     estimate_censored,
+    reestimate_censored,
     unobserved_share,
 )
 from spn.traces.fitting.families import ESTIMATED
+from spn.traces.fitting.goodness_of_fit import grid_of, spread_ties
+from spn.traces.fitting.identifiability import find_undetermined, is_mean_extrapolated
 from spn.traces.fitting.maxima import match_mean
-from spn.traces.fitting.options import FitOptions
+from spn.traces.fitting.options import RANKED_FAMILIES, FitOptions
 from spn.traces.fitting.result import REQUESTED, Alternative, Fit
 
 MAX_ASSUMED_TAIL = 0.05  # probability for which a family that fits poorly may supply the values
+MAX_SHORTFALL = 0.02  # relative amount by which a mean may be too low without a warning
+NO_SUPPORT = "a single family has a lower BIC"
 KS_CRITICAL = 1.63  # times the root of the sample size, at the significance level of 1 %
 
 
@@ -50,16 +63,19 @@ def fit_censored(x: Floats, cut: Flags, options: FitOptions, warnings: list[str]
             "censored durations have no moments to match",
             help="method=likelihood",
         )
+    prepared = _prepare(x, cut) if options.kind in RANKED_FAMILIES else (x, cut)
     names = CENSORED if options.kind == "auto" else (options.kind,)
     candidates = sorted(
-        (_censored_candidate(name, x, cut) for name in names),
+        (_censored_candidate(name, x, cut, prepared, options) for name in names),
         key=lambda a: getattr(a, options.criterion),
     )
-    chosen, reason = (
-        prefer_simplest(candidates, options.criterion)
-        if options.kind == "auto"
-        else (candidates[0], REQUESTED)
-    )
+    if options.kind == "auto":
+        candidates = _screen_mixtures(candidates, *prepared)
+        chosen, reason = _choose(candidates, options.criterion)
+        doubts = _check_skipped(candidates[0], chosen)
+    else:
+        chosen, reason = candidates[0], REQUESTED
+        doubts = _check_named_mixture(chosen, *prepared)
     if chosen.distribution is None:
         raise make_unfitted_error(chosen)
     share = (
@@ -81,7 +97,7 @@ def fit_censored(x: Floats, cut: Flags, options: FitOptions, warnings: list[str]
         criterion=options.criterion,
         reason=reason,
         alternatives=tuple(candidates) if options.kind == "auto" else (),
-        warnings=(*warnings, share),
+        warnings=(*warnings, share, *doubts),
         censored=int(cut.sum()),
         source=options.source,
         seed=options.seed,
@@ -96,11 +112,62 @@ def fit_censored(x: Floats, cut: Flags, options: FitOptions, warnings: list[str]
     )
 
 
+def _prepare(x: Floats, cut: Flags) -> tuple[Floats, Flags]:
+    """Remove the artefacts that a mixture would fit: ties from a coarse clock, and late endings."""
+    untied = x.copy()
+    untied[~cut] = spread_ties(x[~cut], grid_of(x[~cut]))
+    return censor_late(untied, cut)
+
+
+def _screen_mixtures(candidates: Sequence[Alternative], x: Floats, cut: Flags) -> list[Alternative]:
+    """Give each mixture that must not be chosen a note that says why.
+
+    AICc now and then accepts a component that fits only noise. That is harmless within the range of
+    the data, but here the component would supply the tail. So BIC must support the mixture too.
+    """
+    single_bic = min(a.bic for a in candidates if a.family not in MIXTURES)
+    return [
+        replace(
+            a, note=find_undetermined(a.distribution, x, cut) if a.bic < single_bic else NO_SUPPORT
+        )
+        if isinstance(a.distribution, Mixture)
+        else a
+        for a in candidates
+    ]
+
+
+def _choose(candidates: Sequence[Alternative], criterion: str) -> tuple[Alternative, str]:
+    """Select among the sorted candidates that have no note, and give the reason."""
+    chosen, reason = prefer_simplest([a for a in candidates if not a.note] or candidates, criterion)
+    skipped = [f"{a.family} ({a.note})" for a in takewhile(lambda a: a.note, candidates)]
+    return chosen, f"skipped {', '.join(skipped)}; of the rest: {reason}" if skipped else reason
+
+
+def _check_skipped(best: Alternative, chosen: Alternative) -> list[str]:
+    """Warn if the best score shows a slow mode whose length the data leave open."""
+    if best.note in ("", NO_SUPPORT) or best.distribution is None or chosen.distribution is None:
+        return []
+    if best.distribution.mean() < (1 + MAX_SHORTFALL) * chosen.distribution.mean():
+        return []
+    return [
+        f"the mean may be far too low: {best.family} fits better, but {best.note}; record with a "
+        "longer timeout"
+    ]
+
+
+def _check_named_mixture(chosen: Alternative, x: Floats, cut: Flags) -> list[str]:
+    mixture = chosen.distribution
+    if isinstance(mixture, Mixture) and (note := find_undetermined(mixture, x, cut)):
+        return [f"the data do not determine the tail of {chosen.family}: {note}"]
+    return []
+
+
 def _match_kaplan_meier(fitted: Fit, x: Floats, cut: Flags) -> Fit:
     """Give a fit the Kaplan-Meier mean, or replace it by that estimate if their maxima differ."""
     estimate = complete_kaplan_meier(x, cut, fitted.distribution)
     n = int((~cut).sum())
-    sample = estimate.quantile((np.arange(n) + 0.5) / n)
+    levels = (np.arange(n) + 0.5) / n
+    sample = np.quantile(estimate.values, levels, weights=estimate.weights, method="inverted_cdf")
     if mismatch := compare_with_sample(fitted.distribution, sample):
         reason = f"{fitted.family} does not reproduce the sample: {mismatch}"
         warning = f"{reason}; the Kaplan-Meier distribution is used"
@@ -111,7 +178,6 @@ def _match_kaplan_meier(fitted: Fit, x: Floats, cut: Flags) -> Fit:
             )
         fitted = replace(
             fitted,
-            distribution=estimate,
             family="empirical",
             log_likelihood=math.nan,
             aicc=math.nan,
@@ -120,7 +186,9 @@ def _match_kaplan_meier(fitted: Fit, x: Floats, cut: Flags) -> Fit:
             reason=reason,
             warnings=(*fitted.warnings, warning),
         )
-    distribution = estimate if mismatch else match_mean(fitted.distribution, estimate.mean())
+    distribution = (
+        _to_empirical(estimate) if mismatch else match_mean(fitted.distribution, estimate.mean())
+    )
     return replace(
         fitted,
         distribution=distribution,
@@ -131,14 +199,27 @@ def _match_kaplan_meier(fitted: Fit, x: Floats, cut: Flags) -> Fit:
     )
 
 
-def refit_censored(fitted: Fit, x: Floats, cut: Flags) -> Distribution:
-    """Repeat a fit on other positive durations without choosing again, or raise ValueError."""
+def _to_empirical(estimate: Groups) -> Empirical:
+    values = tuple(map(exact, estimate.values.tolist()))
+    return Empirical(values=values, weights=tuple(estimate.weights.tolist()))
+
+
+def refit_censored(fitted: Fit, start: Distribution, x: Floats, cut: Flags) -> Distribution:
+    """Repeat a fit on other positive durations without choosing again, or raise ValueError.
+
+    `start` is the fitted distribution of the positive durations.
+    """
     if cut.all():
         raise ValueError("all durations drawn are censored")
+    family = fitted.family
+    if family == "empirical":
+        best, _ = _choose(fitted.alternatives, fitted.criterion)
+        assert best.distribution is not None
+        family, start = best.family, best.distribution
+    prepared = _prepare(x, cut) if fitted.alternatives or family in MIXTURES else (x, cut)
+    model = reestimate_censored(family, start, *prepared)
     if fitted.family == "empirical":
-        best, _ = prefer_simplest(list(fitted.alternatives), fitted.criterion)
-        return complete_kaplan_meier(x, cut, estimate_censored(best.family, x, cut))
-    model = estimate_censored(fitted.family, x, cut)
+        return _to_empirical(complete_kaplan_meier(x, cut, model))
     if fitted.matches_mean:
         return match_mean(model, complete_kaplan_meier(x, cut, model).mean())
     return model
@@ -158,8 +239,7 @@ def _check_censored_fit(chosen: Alternative, x: Floats, cut: Flags, kind: str) -
             raise make_error(DataError, "E0812", message, help=help)
         warnings.append(text)
     mean = chosen.distribution.mean()
-    values = chosen.distribution.quantile((np.arange(10_000) + 0.5) / 10_000)
-    if mean > 2 * np.minimum(values, x.max()).mean():
+    if is_mean_extrapolated(chosen.distribution, float(x.max())):
         text = f"most of the mean of {chosen.family}, {mean:.3g} s, lies beyond all durations"
         if kind == "auto" and mean > 100 * x.max():
             help = "record with a longer timeout, or name a family whose tail you trust"
@@ -167,7 +247,7 @@ def _check_censored_fit(chosen: Alternative, x: Floats, cut: Flags, kind: str) -
                 DataError, "E0812", f"the data do not bound the mean: {text}", help=help
             )
         warnings.append(f"{text}, so it rests on the choice of the family")
-    elif mean < 0.98 * x.mean():
+    elif mean < (1 - MAX_SHORTFALL) * x.mean():
         warnings.append(
             f"the fitted mean is below {x.mean():.4g} s, that of the recorded durations"
         )
@@ -182,18 +262,22 @@ def _check_censored_fit(chosen: Alternative, x: Floats, cut: Flags, kind: str) -
     return warnings
 
 
-def _censored_candidate(name: str, x: Floats, cut: Flags) -> Alternative:
+def _censored_candidate(
+    name: str, x: Floats, cut: Flags, prepared: tuple[Floats, Flags], options: FitOptions
+) -> Alternative:
+    estimator = ESTIMATED[name]
+    complete = int((~prepared[1]).sum())
+    if options.kind == "auto" and complete < estimator.least:
+        return Alternative(family=name, note=f"tried from {estimator.least} complete durations on")
     try:
-        distribution = estimate_censored(name, x, cut)
+        distribution = estimate_censored(name, *prepared, options.criterion)
     except ValueError as error:
         return Alternative(family=name, note=str(error))
-    k = ESTIMATED[name].parameters(distribution)
-    complete = int((~cut).sum())
     return score_candidate(
         name,
         distribution,
-        k,
-        censored_likelihood(distribution, x, cut),
+        estimator.parameters(distribution),
+        censored_likelihood(distribution, *prepared),
         complete,
         censored_distance(distribution, x, cut),
     )

@@ -58,7 +58,7 @@ def clean(durations: Sequence[float] | Floats, censored: Censoring, zeros: str) 
             DataError, "E0811", f"no treatment of zeros {zeros!r}", help=" or ".join(ZEROS)
         )
     x = validate_durations(durations)
-    cut = _validate_censoring(censored, durations)
+    cut = validate_censoring(censored, durations)
     positive = x > 0
     if not positive.any():
         raise make_error(
@@ -154,7 +154,8 @@ def validate_durations(durations: Sequence[float] | Floats) -> Floats:
     return x
 
 
-def _validate_censoring(censored: Censoring, durations: Sequence[float] | Floats) -> Flags | None:
+def validate_censoring(censored: Censoring, durations: Sequence[float] | Floats) -> Flags | None:
+    """Return the flags of the unmasked durations, or None if none is set; or raise DataError."""
     if censored is None:
         return None
     cut = np.asarray(censored)

@@ -13,6 +13,7 @@ import numpy as np
 
 from spn.core import budget
 from spn.core.arrays import Floats
+from spn.traces.fitting.binning import Groups
 
 CYCLES = 300
 MAX_EXTRAPOLATION = 3.0  # largest change of a log-parameter
@@ -51,6 +52,15 @@ def ascend(step: Step, theta: Floats, cycles: int = CYCLES, tolerance: float = T
             else twice
         )
     return theta
+
+
+def refit_limits(groups: Groups) -> tuple[int, float]:
+    """Return the cycles and the tolerance for a bootstrap refit.
+
+    Censoring slows EM down in the parameters of the tail. An early stop would leave them near their
+    start, and make the intervals too narrow.
+    """
+    return (CYCLES, TOLERANCE) if groups.n_censored else (40, REFIT_TOLERANCE)
 
 
 def _extrapolate(theta: Floats, once: Floats, twice: Floats) -> Floats | None:

@@ -13,7 +13,7 @@ from spn.core.distributions.base import Distribution
 from spn.core.errors import DataError, make_error
 from spn.core.immutable import immutable
 from spn.traces.fitting.censored_fit import refit_censored
-from spn.traces.fitting.clean import validate_durations
+from spn.traces.fitting.clean import Censoring, validate_censoring, validate_durations
 from spn.traces.fitting.families import ESTIMATED
 from spn.traces.fitting.goodness_of_fit import grid_of, spread_ties
 from spn.traces.fitting.independence import Independence, in_blocks, independence, length_of_blocks
@@ -81,6 +81,7 @@ def bootstrap(
     durations: Sequence[float] | Floats,
     replicates: int = REPLICATES,
     *,
+    censored: Censoring = None,
     block: int | None = None,
     seed: int = 0,
 ) -> Bootstrap:
@@ -94,6 +95,8 @@ def bootstrap(
         The original sample in seconds, including any zeros.
     replicates : int, optional
         Number of replicates, from 20 to 100,000.
+    censored : array_like of bool, shape (n,), optional
+        Marks the right-censored durations, as in the original fit.
     block : int, optional
         Block length of the circular bootstrap. The default is 1, or the optimal length for an AR(1)
         process if serial dependence was detected.
@@ -108,21 +111,16 @@ def bootstrap(
     Raises
     ------
     DataError
-        If the sample is censored or over 10 % of refits fail (E0812), or if ``replicates``,
-        ``block`` or the sample size is invalid (E0813).
+        If over 10 % of refits fail (E0812), or if ``replicates``, ``censored``, ``block`` or the
+        sample size is invalid (E0813).
 
     References
     ----------
     Politis and Romano (1992); Politis and White, Econometric Reviews 23 (2004) 53.
     """
     x = validate_durations(durations)
-    if fitted.censored:
-        raise make_error(
-            DataError,
-            "E0812",
-            "there are no intervals for the parameters of a fit to censored durations",
-            help="read them with fit(…) in a model, and solve it with -O uncertainty=200",
-        )
+    cut = validate_censoring(censored, durations)
+    cut = np.zeros(len(x), dtype=bool) if cut is None else cut
     if (
         isinstance(replicates, bool)
         or not isinstance(replicates, int)
@@ -137,12 +135,15 @@ def bootstrap(
     if replicates > MAX_REPLICATES:
         message = f"{replicates:,} replicates are more than the limit of {MAX_REPLICATES:,}"
         raise make_error(DataError, "E0813", message, help="1,000 suffice for a 95 % interval")
-    if len(x) - (0 if fitted.zeros else int((x == 0).sum())) != fitted.n:
+    is_used = select_fitted(fitted, x, cut)
+    if is_used.sum() != fitted.n:
         raise make_error(
             DataError, "E0813", f"the fit is to {fitted.n} durations, not to these {len(x)}"
         )
-    if not fitted.zeros:
-        x = x[x > 0]
+    x, cut = x[is_used], cut[is_used]
+    if cut.sum() != fitted.censored:
+        message = f"the fit is to {fitted.censored} censored durations, not to {cut.sum()}"
+        raise make_error(DataError, "E0813", message, help="pass the same `censored` as to fit")
     if block is None:
         block = _block_length(fitted.independence, fitted.n)
     if not 1 <= block <= len(x):
@@ -151,8 +152,9 @@ def bootstrap(
     failures = 0
     distributions: list[Distribution] = []
     while len(distributions) < replicates:
+        rows = in_blocks(len(x), block, rng)
         try:
-            distributions.append(refit_sample(fitted, x[in_blocks(len(x), block, rng)]))
+            distributions.append(refit_sample(fitted, x[rows], cut[rows]))
         except ValueError as error:
             failures += 1
             if failures > max(1, MAX_FAILURE_FRACTION * replicates):
@@ -164,6 +166,11 @@ def bootstrap(
     return Bootstrap(
         fitted=fitted, distributions=tuple(distributions), block=block, seed=seed, lost=failures
     )
+
+
+def select_fitted(fitted: Fit, x: Floats, cut: Flags) -> Flags:
+    """Mark the durations that a fit describes: all but dropped or censored zeros."""
+    return (x > 0) | (~cut & bool(fitted.zeros))
 
 
 def _block_length(test: Independence | None, n: int) -> int:
@@ -209,7 +216,7 @@ def refit_sample(fitted: Fit, x: Floats, cut: Flags | None = None) -> Distributi
 
 def _refit_positive(fitted: Fit, distribution: Distribution, x: Floats, cut: Flags) -> Distribution:
     if fitted.censored:
-        return refit_censored(fitted, x, cut)
+        return refit_censored(fitted, distribution, x, cut)
     if fitted.family in NOT_BY_LIKELIHOOD:
         return fit(x, fitted.family, samples=0).distribution
     if fitted.method == "moments":

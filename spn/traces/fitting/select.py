@@ -148,7 +148,7 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
         Model zeros as a point mass, drop them with a warning, or raise an error.
     censored : array_like of bool of shape (n,) or str, optional
         Marks right-censored durations, or names the column of a table that does. Only exp, erlang,
-        gamma, lognormal, weibull and hyperexp support censoring.
+        gamma, lognormal, weibull, hyperexp, hyper_erlang and mix_lognormal support censoring.
         The KS distance then uses the Kaplan-Meier estimate and has no p-value.
     every : bool, optional
         Compute p-values and the cross-validated log-likelihood for every candidate.

@@ -390,9 +390,7 @@ def test_censored_durations_with_a_slow_mode() -> None:
 def test_report_says_what_censored_data_do_not_show() -> None:
     rng = RNG(7)
     x = rng.lognormal(np.log(0.08), 0.45, 1000) * np.where(rng.random(1000) < 0.07, 8, 1)
-    chosen = fit(np.minimum(x, 1), censored=x > 1)
-    assert chosen.family == "empirical"
-    assert "assumed to end as the tail of that lognormal does" in str(chosen.warnings)
+    assert "this tail is assumed" in str(fit(np.minimum(x, 1), censored=x > 1).warnings)
     named = fit(np.minimum(x, 1), "lognormal", censored=x > 1)
     assert "censored). The distribution has a mean of" in str(list(named.blocks()))
 
@@ -421,7 +419,7 @@ def test_censored_durations_are_resampled_with_their_flags(tmp_path: Path) -> No
 
 @pytest.mark.parametrize("slow", [0, 0.07])
 def test_automatic_censored_fit_is_resampled(tmp_path: Path, slow: float) -> None:
-    """With a slow mode the fit is the Kaplan-Meier distribution, and else a rescaled family."""
+    """With a slow mode the fit is a mixture, and else a single family."""
     rng = RNG(7)
     x = rng.lognormal(np.log(0.08), 0.45, 1000) * np.where(rng.random(1000) < slow, 8, 1)
     mean, *means = resample_censored(tmp_path, x, 1 if slow else 0.2, "auto", 20)
