@@ -61,7 +61,8 @@ class FitDurations(TableCommand):
     censored: Annotated[
         str | None,
         option(
-            "Column with 1 for right-censored durations, or a condition: Status=Running.", "NAME"
+            "Column with 1 for right-censored durations, a condition such as Status=Running, or 0 for none.",
+            "NAME",
         ),
     ] = None
     bootstrap: Annotated[

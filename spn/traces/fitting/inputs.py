@@ -21,7 +21,7 @@ from spn.traces.files import Options
 from spn.traces.fitting.clean import validate_durations
 from spn.traces.labels import Role, parse_label
 from spn.traces.readers.registry import read
-from spn.traces.records import ENTRIES_PER_PART, ZERO_DURATION, Kind, Trace
+from spn.traces.records import CENSORING_IGNORED, ENTRIES_PER_PART, ZERO_DURATION, Kind, Trace
 from spn.traces.steps import PHASES, steps, unknown_operation
 from spn.traces.table import Table
 from spn.traces.table_steps import format_sum, read_table_steps
@@ -47,6 +47,7 @@ class Selection:
     warnings: tuple[str, ...] = ()
     censored: Flags | None = None
     hourly_rates: Mapping[int, float] = field(default_factory=dict)
+    censoring_advice: str = ""  # how to use a column of flags that no option has named
 
 
 def select_durations(data: Any, name: str | None, mark: str | None, options: Options) -> Selection:
@@ -115,7 +116,8 @@ def _select_records(trace: Trace, name: str | None, mark: str | None) -> Selecti
     source = label if trace.path == _FRAME else f"{label} in {Path(trace.origin.path).name}"
     problems = tuple(trace.warnings(ignore=[ZERO_DURATION]))
     rates = trace.about.get("hourly_rates", {})
-    return Selection(values, source, RESOLUTION, problems, censored, rates)
+    advice = next((p.example for p in trace.problems if p.what == CENSORING_IGNORED), "")
+    return Selection(values, source, RESOLUTION, problems, censored, rates, advice)
 
 
 def _check_series_name(data: Any) -> None:

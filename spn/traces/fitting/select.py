@@ -20,6 +20,7 @@ from spn.core.expr.nodes import exact
 from spn.core.files import StrPath
 from spn.core.immutable import immutable
 from spn.core.keywords import check_keywords
+from spn.traces.errors import make_meaning_error
 from spn.traces.fitting.candidates import (
     MAX_KS,
     NEGLIGIBLE_CV,
@@ -211,6 +212,12 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
         help = "name the column of a table, or pass an array or a DataFrame"
         raise make_error(DataError, "E0811", message, help=help)
     selected = select_durations(durations, name, mark, reading)
+    is_answered = censored is not None or "censored" in reading
+    if selected.censoring_advice and not (is_answered or isinstance(durations, Trace)):
+        raise make_meaning_error(
+            f"a column seems to mark censored durations of {selected.source}",
+            help=f"{selected.censoring_advice}; give --censored 0 if all durations are complete",
+        )
     options = FitOptions(
         kind=resolve_family(family),
         criterion=validate_choice("criterion", criterion, CRITERIA),

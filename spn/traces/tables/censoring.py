@@ -79,7 +79,7 @@ def require_finished(series: Series, meaning: Meaning, times: Times, flags: Flag
     raise make_meaning_error(
         f"{series.sheet.path} has {count(len(rows), 'unfinished row')} ({title} {found}, first in "
         f"line {series.lines[rows[0]]}), so {meaning} may be only the time so far",
-        help=f"give {advise_option('censored', f'{title}={marked}')} to fit such times as lower "
+        help=f"in a fit, give {advise_option('censored', f'{title}={marked}')} to take such times as lower "
         f"bounds, or --censored 0 if they are final; --where {quote(f'{title}!={found}')} leaves "
         "the rows out, which favours short durations",
     )

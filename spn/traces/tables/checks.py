@@ -73,6 +73,8 @@ def _has_frequencies(sample: Sample, column: Column) -> bool:
     """Return whether a table has only distinct rising values, and varying integers after them."""
     if len(sample.header) != 2 or column.index != 1 or column.scale or is_index(column.text):
         return False
+    if _CENSORED.fullmatch(column.text):
+        return False
     values, counts = map(sample.read_numbers, sample.header)
     is_rising = len(values) > 2 and (np.diff(values) > 0).all()
     return bool(is_rising and (counts % 1 == 0).all() and np.ptp(counts) and sample.rank is None)
@@ -96,7 +98,8 @@ def check_rows(
         ):
             del labels[column]  # Censored durations are expected to differ from the others.
         elif _CENSORED.fullmatch(column.text) and any(map(TRUE.fullmatch, texts)):
-            sheet.report(CENSORING_IGNORED, f"{advise_option('censored', column.text)} uses it")
+            if sheet.options.get("censored") != "0":
+                sheet.report(CENSORING_IGNORED, f"{advise_option('censored', column.text)} uses it")
             del labels[column]
     doubt = _find_summary(sample, duration, roles)
     operations = set(sample.texts[roles.operation]) if roles.operation else set()

@@ -91,3 +91,13 @@ def test_every_unfinished_state_needs_an_answer(tmp_path):
 def test_finished_times_need_no_option(tmp_path, end, layout, added):
     fit = spn.fit(write_jobs(tmp_path, end, **layout), "exp")
     assert fit.mean == pytest.approx(np.mean([*SECONDS, *added]))
+
+
+def test_fit_asks_about_a_column_of_flags(tmp_path):
+    """The exponential's mean is the total time divided by the complete durations."""
+    (path := tmp_path / "t.csv").write_text("wait_s,timed_out\n1,0\n2,0\n3,0\n6,1\n")
+    with pytest.raises(spn.DataError, match=r"(?s)E0806.*--censored timed_out.*--censored 0"):
+        spn.fit(path, "exp")
+    assert spn.fit(path, "exp", censored="timed_out").mean == pytest.approx(4)
+    complete = spn.fit(path, "exp", censored="0")
+    assert complete.mean == pytest.approx(3) and "censored" not in str(complete.warnings)
