@@ -610,6 +610,8 @@ def compare_group(first: int) -> dict[tuple[int, str], Comparison]:
     }
 
 
+# Some forms are asked about (W0314), and all tests share their results.
+pytestmark = pytest.mark.as_written
 for_each_group = pytest.mark.parametrize("first", range(0, NETWORKS, GROUP))
 
 
@@ -636,7 +638,6 @@ def test_networks_have_no_common_bias(first: int) -> None:
 
 
 @for_each_group
-@pytest.mark.as_written
 def test_every_measure_is_computed(first: int) -> None:
     for key, comparison in compare_group(first).items():
         assert not comparison.result.failures, key
