@@ -349,7 +349,7 @@ def _is_one_layer(
     return "layers" in parameters and parameters["layers"].value == 1
 
 
-def _remove_overlap(listed: Entries, origin: str) -> None:
+def _remove_overlap(listed: Entries, origin: Origin) -> None:
     """Say that the settings for overlap cannot act on a single layer."""
     for name in sorted(listed.keys() & {"bucket", "overlap", "prefetch"}):
         entry = listed[name]
