@@ -63,7 +63,11 @@ def test_against_an_independent_simulator(name, rule):
     [
         ("local_sgd", 1024, []),
         # One worker is a backup, so each round discards 1 of 256 gradients.
-        ("backup_workers", 256, ["0.39 % of the gradients are discarded by cancel"]),
+        (
+            "backup_workers",
+            256,
+            ["0.39 % of the gradients are discarded by cancel, and do not count as steps"],
+        ),
     ],
 )
 def test_a_large_barrier_does_not_seem_to_drift(name, workers, notes):
