@@ -61,8 +61,14 @@ def run(tree, *arguments, python=sys.executable, **variables):
     start = time.perf_counter()
     environment = {**os.environ, "PYTHONPATH": str(tree), **variables}
     environment.pop("PYTHONDONTWRITEBYTECODE", None)  # an installed package has its bytecode
+    # Each checkout reads its own input files, because a release may rename their columns.
+    folder = tree or ROOT
+    arguments = [
+        folder / x.relative_to(ROOT) if isinstance(x, Path) and x.is_relative_to(ROOT) else x
+        for x in arguments
+    ]
     output = subprocess.check_output(
-        [PYTHONS.get(tree, python), "-P", *map(str, arguments)], cwd=ROOT, env=environment
+        [PYTHONS.get(tree, python), "-P", *map(str, arguments)], cwd=folder, env=environment
     )
     return time.perf_counter() - start, output
 
@@ -77,7 +83,7 @@ def install(tree, folder, command):
     """Return the seconds for installing a checkout, and for two runs with a new cache."""
     shutil.copytree(tree, folder / "source", ignore=shutil.ignore_patterns(".*", "build", "*.so"))
     python = folder / "venv/bin/python"
-    seconds = run("", "-m", "venv", folder / "venv")[0]
+    seconds = run("", "-m", "venv", folder / "venv", python=PYTHONS.get(tree, sys.executable))[0]
     seconds += run("", "-m", "pip", "-q", "install", folder / "source", python=python)[0]
     first, second = (
         run("", "-m", "spn.cli", *command, python=python, XDG_CACHE_HOME=str(folder))[0]
@@ -285,6 +291,7 @@ def main():
     if options.baseline:
         label, checkout = options.baseline
         trees.append(Path(checkout).resolve())
+        PYTHONS[trees[1]] = trees[1] / ".venv/bin/python"
         comparison = [label, "ratio"]
     predictions = format_table(
         ["prediction", "CPU s", "MB"], measure_predictions(trees), comparison

@@ -19,7 +19,7 @@ LINE = """units none  param jobs : count = 8
     place ready = jobs, first, second
     timed call : ready -> first ~ exp(mean = 0.001) servers inf
     timed serve : first or second -> ready ~ lognormal(mean = 1, cv = 1) servers 4
-    timed move : first -> second ~ uniform(0, jobs / 4) servers inf
+    timed move : first -> second ~ uniform(0, jobs / 4) servers inf memory restart
     timed give_up : first or second -> ready ~ uniform(jobs / 8, jobs / 2) servers inf"""
 
 

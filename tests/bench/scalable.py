@@ -25,13 +25,13 @@ def kanban(cards: int) -> Net:
         b.place(f"k{i}", cards)
         for place in "mbo":
             b.place(f"{place}{i}")
-        b.timed(f"redo{i}", f"m{i}", f"b{i}", rate=REWORK[f"redo{i}"])
-        b.timed(f"ok{i}", f"m{i}", f"o{i}", rate=ACCEPT[f"ok{i}"])
-        b.timed(f"back{i}", f"b{i}", f"m{i}", rate=BACK[f"back{i}"])
-    b.timed("tin", "k1", "m1", rate=1)
-    b.timed("split", ["o1", "k2", "k3"], ["k1", "m2", "m3"], rate=0.4)
-    b.timed("join", ["o2", "o3", "k4"], ["k2", "k3", "m4"], rate=0.5)
-    b.timed("tout", "o4", "k4", rate=0.9)
+        b.timed(f"redo{i}", f"m{i}", f"b{i}", rate=REWORK[f"redo{i}"], servers=1)
+        b.timed(f"ok{i}", f"m{i}", f"o{i}", rate=ACCEPT[f"ok{i}"], servers=1)
+        b.timed(f"back{i}", f"b{i}", f"m{i}", rate=BACK[f"back{i}"], servers=1)
+    b.timed("tin", "k1", "m1", rate=1, servers=1)
+    b.timed("split", ["o1", "k2", "k3"], ["k1", "m2", "m3"], rate=0.4, servers=1)
+    b.timed("join", ["o2", "o3", "k4"], ["k2", "k3", "m4"], rate=0.5, servers=1)
+    b.timed("tout", "o4", "k4", rate=0.9, servers=1)
     return b.build()
 
 
