@@ -193,7 +193,9 @@ def test_files_that_differ(table: str) -> None:
     np.savetxt("slow.csv", 3 * TIMES, header="step_time_s", comments="")
     with pytest.raises(spn.DataError, match="their steps differ"):
         spn.read_profile([table, "slow.csv"])
-    Path("train.log").write_text("".join(f"iter {i}: loss 1.0, time 9{i}ms\n" for i in range(9)))
+    Path("train.log").write_text(
+        "".join(f"iter {i}: loss 1.0, time 9{i % 2}ms\n" for i in range(9))
+    )
     with pytest.raises(spn.DataError, match="do not record the same durations"):
         spn.read_profile([table, "train.log"])
     trace = Path(__file__).parents[3] / "examples" / "plain_trace.json.gz"
