@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from dataclasses import replace
 
 import numpy as np
@@ -12,6 +13,7 @@ from spn.core.formatting import count
 from spn.core.shell import quote
 from spn.traces.errors import advise_option, make_meaning_error
 from spn.traces.labels import split_words
+from spn.traces.records import CENSORING_IGNORED
 from spn.traces.tables.cells import Series
 from spn.traces.tables.checks import TRUE
 from spn.traces.tables.columns import Column, find_column
@@ -23,10 +25,16 @@ from spn.traces.tables.times import Loaded, Times
 
 _FALSE = ("0", "0.0", "f", "false", "n", "no")
 _STATUS = re.compile(r"(?i)(state|status)( name| category)?$")
+# Another status, such as that of a caller's account, may be "active" although the call has ended.
+_OWN_STATUS = re.compile(
+    r"((job|task|ticket|issue|case|incident|run|request) )?(state|status)( name| category)?"
+)
+_RUNNING = r"(still )?running|(work )?in progress|ongoing"
+_TIMED_OUT = re.compile(r"(?i)timed?[ _-]?out")
 _WAITING = r"pending|queued|waiting( .+)?|new|to do"
 _UNFINISHED = re.compile(
-    rf"{_WAITING}|(still )?(running|open)|opened|reopened|(work )?in (progress|review)|on hold|"
-    r"active|ongoing|assigned|unresolved|suspended"
+    rf"{_WAITING}|{_RUNNING}|(still )?open|opened|reopened|in review|on hold|active|assigned|"
+    r"unresolved|suspended"
 )
 _FINISHED = re.compile(
     r"complete|closed|done|(re)?solved|finished|succe|ok\b|failed|cancel|time ?d? ?out"
@@ -42,7 +50,8 @@ def find_censoring(sample: Sample) -> tuple[Column | None, str, str]:
         return None, "", ""
     name, relation, value = parse_condition(text) if "=" in text else (text, "", "")
     if relation in ("<=", ">="):
-        raise make_meaning_error(f"censored takes = or !=, got {text!r}")
+        help = f"durations that a timeout has cut off equal its limit, so write {name}={value}"
+        raise make_meaning_error(f"censored takes = or !=, got {text!r}", help=help)
     return find_column(sample.header, name, sample.sheet.path), relation, value
 
 
@@ -57,14 +66,16 @@ def find_statuses(sample: Sample, meaning: Meaning, censored: Column | None) -> 
 def require_finished(series: Series, meaning: Meaning, times: Times, flags: Flags) -> None:
     """Raise DataError (E0806) if a row with a status such as Running has a duration and no mark."""
     states = {text: " ".join(split_words(text)) for text in dict.fromkeys(series.texts)}
-    pattern = _WAITING if _WAIT.search(meaning.columns[0].base) else _UNFINISHED
+    pattern: str | re.Pattern[str] = _UNFINISHED
+    if _WAIT.search(meaning.columns[0].base):
+        pattern = _WAITING
+    elif not _OWN_STATUS.fullmatch(" ".join(split_words(series.column.text))):
+        pattern = _RUNNING
     unfinished = [text for text, words in states.items() if re.fullmatch(pattern, words)]
     # A machine that alternates between Running and Idle has completed both periods.
     if len(unfinished) < len(states) and not any(map(_FINISHED.match, states.values())):
         return
-    for _, column, relation, value in list_conditions(series.sheet):
-        if column == series.column and relation in ("=", "=="):
-            unfinished = [t for t in unfinished if not make_matcher(relation, value)(t)]
+    unfinished = _leave_out_selected(series, unfinished)
     if not unfinished:
         return
     timed = times.rows[(times.durations >= 0).all(axis=1)].tolist()
@@ -73,9 +84,8 @@ def require_finished(series: Series, meaning: Meaning, times: Times, flags: Flag
         return
     title = series.column.text
     found = "|".join(dict.fromkeys(series.texts[row] for row in rows))
-    marked = "|".join(
-        dict.fromkeys([*(series.texts[r] for r in np.flatnonzero(flags).tolist()), found])
-    )
+    flagged = (series.texts[row] for row in np.flatnonzero(flags).tolist())
+    marked = "|".join(dict.fromkeys([*flagged, found, *_list_timeouts(series, meaning)]))
     raise make_meaning_error(
         f"{series.sheet.path} has {count(len(rows), 'unfinished row')} ({title} {found}, first in "
         f"line {series.lines[rows[0]]}), so {meaning} may be only the time so far",
@@ -83,6 +93,30 @@ def require_finished(series: Series, meaning: Meaning, times: Times, flags: Flag
         f"bounds, or --censored 0 if they are final; --where {quote(f'{title}!={found}')} leaves "
         "the rows out, which favours short durations",
     )
+
+
+def report_timeouts(series: Series, meaning: Meaning) -> None:
+    """Report rows with a status such as Timeout, unless the user has said which are censored."""
+    if "censored" not in series.sheet.options and (states := _list_timeouts(series, meaning)):
+        advice = advise_option("censored", f"{series.column.text}={'|'.join(states)}")
+        series.sheet.report(CENSORING_IGNORED, f"{advice} uses it")
+
+
+def _list_timeouts(series: Series, meaning: Meaning) -> list[str]:
+    """Return the states that say that a timeout ended the duration. It does not end a job's wait."""
+    if _WAIT.search(meaning.columns[0].base):
+        return []
+    return _leave_out_selected(series, filter(_TIMED_OUT.fullmatch, dict.fromkeys(series.texts)))
+
+
+def _leave_out_selected(series: Series, states: Iterable[str]) -> list[str]:
+    """Drop the states that the option ``where`` names, since the user has asked for those rows."""
+    matchers = [
+        make_matcher(relation, value)
+        for _, column, relation, value in list_conditions(series.sheet)
+        if column == series.column and relation in ("=", "==")
+    ]
+    return [state for state in states if not any(matches(state) for matches in matchers)]
 
 
 def parse_flags(series: Series, relation: str, value: str) -> Flags:

@@ -98,7 +98,7 @@ def check_rows(
         ):
             del labels[column]  # Censored durations are expected to differ from the others.
         elif _CENSORED.fullmatch(column.text) and any(map(TRUE.fullmatch, texts)):
-            if sheet.options.get("censored") != "0":
+            if "censored" not in sheet.options:
                 sheet.report(CENSORING_IGNORED, f"{advise_option('censored', column.text)} uses it")
             del labels[column]
     doubt = _find_summary(sample, duration, roles)

@@ -24,6 +24,7 @@ from spn.traces.tables.censoring import (
     find_censoring,
     find_statuses,
     parse_flags,
+    report_timeouts,
     require_bounds,
     require_finished,
     strip_bounds,
@@ -69,6 +70,7 @@ def build_trace(sheet: Sheet, table: Table, format_: str, digest: Callable[[], s
     require_bounds(meaning, loaded, times, flags)
     for column in statuses:
         require_finished(loaded[column], meaning, times, flags)
+        report_timeouts(loaded[column], meaning)
     about = _describe(sample, meaning, roles, times, flags)
     if counts:
         times = _repeat_rows(times, meaning, loaded[counts])

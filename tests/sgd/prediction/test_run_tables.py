@@ -163,6 +163,9 @@ def write_pairs(tmp_path, title, labels, ratio):
         ("Model name", "resnet50 resnet50 bert bert", 1),
         ("job", "resnet50 bert resnet50 bert", 2),
         ("name", "resnet_2 bert_2 resnet_8 bert_8", 2),
+        ("gpu", "V100 V100 A100 A100", 1),
+        ("seq_len", "512 512 2048 2048", 1),
+        ("precision", "16 16 32 32", 1),
         ("hidden", "768 1024 768 1024", 2),
     ],
 )
@@ -181,9 +184,16 @@ def test_runs_of_several_jobs_are_refused(tmp_path, title, labels, ratio):
         ("note", "fine slow fine slow", 1.3),
         ("job", "job-11 job-12 job-13 job-14", 1.3),
         ("efficiency", "0.98 0.75 0.8 0.6", 1.3),
+        ("precision", "0.91 0.92 0.9 0.93", 1.05),
+        ("status", "finished finished running finished", 1.05),
         ("user", "ann bob ann bob", 1.05),
     ],
 )
 def test_repetitions_are_averaged(tmp_path, title, labels, ratio):
     runs, _ = read(write_pairs(tmp_path, title, labels, ratio))
     assert [run.value for run in runs] == pytest.approx([1 + 1 / ratio, 3.2 * (1 + 1 / ratio)])
+
+
+def test_failed_run_is_refused(tmp_path):
+    with pytest.raises(spn.DataError, match="status crashed in line 4"):
+        read(write_pairs(tmp_path, "State", "finished finished crashed finished", 1))

@@ -101,3 +101,26 @@ def test_fit_asks_about_a_column_of_flags(tmp_path):
     assert spn.fit(path, "exp", censored="timed_out").mean == pytest.approx(4)
     complete = spn.fit(path, "exp", censored="0")
     assert complete.mean == pytest.approx(3) and "censored" not in str(complete.warnings)
+
+
+def test_fit_asks_about_rows_that_timed_out(tmp_path):
+    path = tmp_path / "t.csv"
+    path.write_text("latency_s,status\n2,ok\n1,ok\n6,timeout\n3,ok\n")
+    with pytest.raises(spn.DataError, match="--censored status=timeout"):
+        spn.fit(path, "exp")
+    assert spn.fit(path, "exp", censored="status=timeout").mean == pytest.approx(4)
+    assert spn.fit(path, "exp", where="status=ok|timeout").mean == pytest.approx(3)
+    path.write_text("latency_s,status\n2,ok\n1,running\n6,timeout\n3,ok\n")
+    with pytest.raises(spn.DataError, match=r"status=running\|timeout"):
+        spn.fit(path, "exp")
+    path.write_text("wait_s,State\n2,COMPLETED\n1,COMPLETED\n6,TIMEOUT\n3,COMPLETED\n")
+    assert spn.fit(path, "exp").mean == pytest.approx(3)
+
+
+def test_status_of_something_else_is_unfinished_only_if_it_runs(tmp_path):
+    path = tmp_path / "t.csv"
+    path.write_text("talk_s,account_status\n2,Active\n1,Closed\n6,Pending\n")
+    assert spn.fit(path, "exp").mean == pytest.approx(3)
+    path.write_text("duration_s,build_status\n2,running\n1,done\n6,done\n")
+    with pytest.raises(spn.DataError, match="1 unfinished row"):
+        spn.fit(path, "exp")

@@ -53,7 +53,11 @@ _DESCRIPTIVE = re.compile(
     r"|repetition|job|case|host|file|path|url|loss|std)s?|(mean|median|std|p\d\d|run)[\W_].*|"
 )
 # Rows that differ in such a column are of different jobs, even if they are equally fast.
-_JOB = re.compile(r"(.+ )?(model|arch|architecture|workload|benchmark|dataset|precision)( name)?")
+_JOB = re.compile(
+    r"(.+ )?(model|arch|architecture|workload|benchmark|dataset|precision)( name)?|"
+    r"(gpu|accelerator)( type| name)?|seq(uence)? len(gth)?"
+)
+_FAILED = re.compile(r"(?i)crash(ed)?|fail(ed|ure)?|killed|error|oom|out[ _]of[ _]memory")
 # Unlike the other descriptive columns, these may name either a job or one of its repetitions.
 _TITLE = re.compile(r"(job|case|experiment|config)( name)?|name|label")
 MAX_REPETITION_RATIO = 1.15  # a judgement: repetitions of one job rarely differ by more
@@ -174,12 +178,25 @@ def _convert_columns(
     measurements = [read_speeds(s, units, is_alone=len(speeds) == 1) for s in speeds]
     unused = [s for s in unused if not _add_batch(rows, s)]
     for series in unused:
+        _require_success(series)
         _require_one_job(series, rows, measurements[0])
     for series, cells in zip(speeds, measurements, strict=True):
         _add_cells(rows, series, cells)
     titles = [s.column.text for s in unused]
     warnings += _describe_unused([t for t in titles if t.lower() != "unit"], parameters)
     return rows
+
+
+def _require_success(series: Series) -> None:
+    """Raise DataError (E0842) if a run has failed, since its speed may be that of its start or end."""
+    if split_words(series.column.text)[-1:] not in (["status"], ["state"]):
+        return
+    for line, status in zip(series.lines, series.texts, strict=True):
+        if _FAILED.fullmatch(status):
+            help = f"delete that row, or the column {series.column.text} if its speed is valid"
+            raise make_run_error(
+                series.sheet.path, f"has a run with the status {status} in line {line}", help
+            )
 
 
 def _require_one_job(series: Series, settings: list[Row], speeds: list[Row]) -> None:
@@ -190,7 +207,8 @@ def _require_one_job(series: Series, settings: list[Row], speeds: list[Row]) -> 
     names = {label: text for label, text in zip(labels, series.texts, strict=True) if label}
     title = series.column.text
     words = " ".join(split_words(title))
-    if len(names) < 2:
+    # A fraction is a result, such as the precision of a classifier.
+    if len(names) < 2 or all(re.fullmatch(r"[01]?[.,]\d+|[\d.,]+ ?%", name) for name in names):
         return
     # A row with its own computing time describes its job.
     if _JOB.fullmatch(words) and not all("compute" in row for row in settings):
