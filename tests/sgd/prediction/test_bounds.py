@@ -43,6 +43,8 @@ def check_bandwidth_bound(files, mechanism, layout=None):
     tensor = job.layout.tensor  # devices that act as one worker
     if job.machine_devices > tensor:  # The workers would share a machine, and avoid the slow link.
         params = params | {"per_node": tensor}
+    if job.logged_workers > 1 and not job.link:  # The logged run cannot have used that link.
+        params = params | {"compute": job.step_time}
     options = {"workers": WORKERS * tensor, "bandwidth": 1e6, "precision": 0.05}
     prediction = predict(
         files, mechanism=mechanism, params={"size": 102e6, **params}, layout=layout, **options
