@@ -13,6 +13,7 @@ import spn
 from spn.core.errors import Severity, SpnError
 from spn.core.model import check_overrides
 from spn.core.net import semantics
+from spn.core.net.interruptions import count_inputs
 from spn.core.net.model import initial_marking
 from spn.io.loading import load, parse
 from spn.structural.bounds import bounds, flows
@@ -187,7 +188,8 @@ def test_no_reachable_marking_breaks_a_bound_or_a_warning(text: str) -> None:
             except SpnError:
                 continue
             assert not (degree and tr.name in dead)
-            assert degree <= 1 or tr.name in several
+            # If every input depends on the marking, they are a batch that one server takes.
+            assert degree <= 1 or tr.name in several or not count_inputs(tr)
             if degree and (after := semantics.fire(r, t, m)) not in seen:
                 seen.add(after)
                 waiting.append(after)
