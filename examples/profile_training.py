@@ -16,8 +16,6 @@ The package itself needs no torch: this script only shows where ``training_trace
 from.
 """
 
-from __future__ import annotations
-
 import argparse
 import gzip
 import json

@@ -42,6 +42,8 @@ lazy from spn.traces.readers.registry import read_trace
 lazy from spn.traces.records import Trace
 lazy from spn.viz.diagram.draw import Drawing, draw
 lazy from spn.viz.export import export
+lazy from spn.viz.notebook.displays import render_html
+lazy from spn.viz.notebook.magic import register_magic
 lazy from spn.viz.notebook.play import play
 lazy from spn.viz.output import save
 lazy from spn.viz.plot import Plot, plot
@@ -115,15 +117,11 @@ __all__ = [
 
 
 def _render_html(subject: object) -> str | None:
-    from spn.viz.notebook.displays import render_html
-
     return render_html(subject)
 
 
 def load_ipython_extension(shell: object) -> None:
     """Register the ``%%spn`` cell magic. IPython calls this for ``%load_ext spn``."""
-    from spn.viz.notebook.magic import register_magic
-
     register_magic(shell)
 
 

@@ -1,7 +1,5 @@
 """The code blocks of the README and the documentation run, and print what the pages show."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path

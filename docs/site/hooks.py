@@ -3,8 +3,6 @@
 Generated text replaces the comment ``<!-- generated -->`` in a page.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The sentences with which ``spn solve`` and ``spn simulate`` begin."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace

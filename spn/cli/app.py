@@ -1,7 +1,5 @@
 """The Typer application. To keep start-up short, only the requested command is imported."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import Sequence

@@ -1,12 +1,10 @@
 """The ``spn check`` command."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 from typer import Argument, BadParameter
 
@@ -20,9 +18,11 @@ from spn.core.net.model import count_nodes
 from spn.core.note import Note
 from spn.core.resources import read_error_catalogue
 from spn.core.source import position
-
-if TYPE_CHECKING:
-    from spn.core.model import Model
+lazy from spn.core.model import Model
+lazy from spn.routes.gradients.description import describe_gradients
+lazy from spn.routes.jobs.delays import describe_job_routes
+lazy from spn.structural.lint.queues import describe_choices
+lazy from spn.structural.replicas.tokens import is_large
 
 
 @dataclass(kw_only=True)
@@ -102,11 +102,6 @@ class Check(ModelCommand):
 
 def _describe_inferences(model: Model) -> Iterator[str | Note]:
     """Say what was taken for gradients and for jobs, and who is served first."""
-    from spn.routes.gradients.description import describe_gradients
-    from spn.routes.jobs.delays import describe_job_routes
-    from spn.structural.lint.queues import describe_choices
-    from spn.structural.replicas.tokens import is_large
-
     yield from describe_gradients(model)
     if is_large(model.net):
         yield "To see the routes of jobs and which transitions compete, check a smaller net."

@@ -1,14 +1,12 @@
 """Base classes of commands. A command is a dataclass whose fields are its arguments and options."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from functools import cached_property, partial
 from itertools import product
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Literal
+from typing import Annotated, Any, Literal
 
 from typer import Argument, BadParameter, Option
 
@@ -31,12 +29,19 @@ from spn.core.note import Note
 from spn.core.outputs import check_output, write
 from spn.core.shell import format_command
 from spn.solvers.auto.methods import METHODS
-
-if TYPE_CHECKING:
-    from spn.core.model import Model
-    from spn.core.result import Result
-    from spn.core.result_table import ResultTable
-    from spn.core.source import Source
+lazy from spn.core.measure import follows_gradients
+lazy from spn.core.model import Model, check_overrides, with_default_measures
+lazy from spn.core.result import FAILED, Result
+lazy from spn.core.result_table import ResultTable
+lazy from spn.core.source import Source
+lazy from spn.core.training import describe_layers, is_training
+lazy from spn.experiments.histogram import histogram
+lazy from spn.io.loading import load, overridable_names
+lazy from spn.io.parameter_files import read_settings
+lazy from spn.routes.gradients.description import describe_gradients
+lazy from spn.routes.jobs.delays import describe_job_routes
+lazy from spn.simulation.executors import cluster
+lazy from spn.viz.output import output_format, save
 
 OUTPUTS = ("output", "plot", "draw", "trajectory")  # the fields that name output files
 
@@ -218,14 +223,10 @@ class ModelCommand(Command):
     def _file_parameters(self) -> dict[str, str]:
         if self.params is None:
             return {}
-        from spn.io.parameter_files import read_settings
-
         return read_settings(existing_file(self.params))
 
     def overrides(self, *models: Path | Source) -> dict[str, Any]:
         """Return the values of -p, and those of --params that any of the models declares."""
-        from spn.io.loading import overridable_names
-
         explicit = parse_assignments(self.parameter)
         if self.params is None:
             return explicit
@@ -242,9 +243,6 @@ class ModelCommand(Command):
 
     def load(self, file: str | Path, *, warn: bool = True, is_tested: bool = False) -> Model:
         """Load a model with its overrides, and print its warnings."""
-        from spn.core.model import check_overrides
-        from spn.io.loading import load
-
         path = model_file(str(file))
         with status.stage(f"loading {path}"):
             model = load(
@@ -315,8 +313,6 @@ class AnalysisCommand(ModelCommand):
 
     def select_warnings(self, model: Model) -> Iterable[Diagnostic]:
         """Leave each question to the error of the measures that need its answer."""
-        from spn.core.measure import follows_gradients
-
         warnings = [warning for warning in model.warnings if not warning.stops_results]
         if not any(map(follows_gradients, model.measures)):
             return warnings
@@ -347,29 +343,20 @@ class AnalysisCommand(ModelCommand):
         with budget.limit(self.max_seconds), status.stage("working"), ExitStack() as stack:
             self.check_formats(plottable=True)
             if self.scheduler:
-                from spn.simulation.executors import cluster
-
                 options["executor"] = stack.enter_context(cluster(self.scheduler))
             return self.analyse(options)
 
     def ensure_measures(self, model: Model) -> Model:
         """Give a model without measures the default ones."""
-        from spn.core.model import with_default_measures
-
         if not model.measures:
             print_note(f"{model.name} has no measures; showing mean token counts and throughputs")
         return with_default_measures(model)
 
     def describe_inputs(self, model: Model) -> Iterator[str | Note]:
         """Yield what was assumed or fitted and, if verbose, the size and parameters of a model."""
-        from spn.core.training import describe_layers, is_training
-        from spn.routes.jobs.delays import describe_job_routes
-
         yield from describe_layers({model.name: model})
         yield from (f"Fitted {fit}." for fit in model.fits)
         if is_training(model):
-            from spn.routes.gradients.description import describe_gradients
-
             yield from describe_gradients(model, is_brief=not self.verbose)
         if self.verbose:
             yield from repr(model).splitlines()[:2]
@@ -377,15 +364,11 @@ class AnalysisCommand(ModelCommand):
 
     def check_formats(self, *, plottable: bool) -> None:
         """Reject output files of an unsupported format."""
-        from spn.viz.output import output_format
-
         for path in self.output or ():
             output_format(path, plottable=plottable)
 
     def present_histogram(self, model: Model, of: str, method: str, options: dict[str, Any]) -> int:
         """Compute and print the distribution of an expression, and return the exit code."""
-        from spn.experiments.histogram import histogram
-
         self.reject("on a histogram", "precise_for")
         if "absolute" in options:
             self.reject("on a histogram with an absolute target", "precision")
@@ -403,9 +386,6 @@ class AnalysisCommand(ModelCommand):
 
         `data` and `blocks` replace the result's own JSON and text.
         """
-        from spn.core.result import FAILED
-        from spn.viz.output import output_format, save
-
         if self.json:
             print_json(data or result.to_dict())
         else:

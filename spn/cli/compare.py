@@ -1,7 +1,5 @@
 """The ``spn compare`` command."""
 
-from __future__ import annotations
-
 import sys
 from dataclasses import dataclass, replace
 from typing import Annotated, Any
@@ -17,6 +15,11 @@ from spn.core.display import ResultBlock
 from spn.core.errors import ModelError, make_error
 from spn.core.note import NoteKind
 from spn.core.result_table import MODEL, ResultTable
+lazy from spn.experiments.compare import first_models
+lazy from spn.experiments.sweep import grid_points
+lazy from spn.io.loading import load
+lazy from spn.io.sources import STDIN
+lazy from spn.sgd.comparison.run import compare
 
 
 @dataclass(kw_only=True)
@@ -80,12 +83,6 @@ class Compare(AnalysisCommand):
     max_states: MaxStates = None
 
     def analyse(self, options: dict[str, Any]) -> int:
-        from spn.experiments.compare import first_models
-        from spn.experiments.sweep import grid_points
-        from spn.io.loading import load
-        from spn.io.sources import STDIN
-        from spn.sgd.comparison.run import compare
-
         if self.method not in ("auto", "simulate") and "uncertainty" not in options:
             self.reject(f"with --method {self.method}", "seed", "precision")
         varied = parse_assignments(self.over, "E0904")

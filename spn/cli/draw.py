@@ -1,7 +1,5 @@
 """The ``spn draw`` command."""
 
-from __future__ import annotations
-
 import sys
 from dataclasses import dataclass
 from functools import partial
@@ -15,6 +13,11 @@ from spn.cli.terminal import echo, print_note, status
 from spn.core.errors import DataError, make_error
 from spn.core.output_kinds import is_diagram
 from spn.core.outputs import write
+lazy from spn.io.loading import load_unexpanded
+lazy from spn.solvers import solve
+lazy from spn.viz.diagram.dot import NAME_SIZE
+lazy from spn.viz.diagram.draw import choose_format, draw
+lazy from spn.viz.diagram.raster import missing_characters
 
 MAX_EXPANDED = 16  # workers; with more, the overview is drawn without building the net
 MIN_LEGIBLE_SIZE = 5  # points; of names in a diagram that is scaled down
@@ -87,15 +90,8 @@ class Draw(ModelCommand):
         return self.output != "-"
 
     def run(self) -> int:
-        from spn.io.loading import load_unexpanded
-        from spn.viz.diagram.dot import NAME_SIZE
-        from spn.viz.diagram.draw import choose_format, draw
-        from spn.viz.diagram.raster import missing_characters
-
         solver = None
         if self.results:
-            from spn.solvers import solve
-
             solver = partial(solve, **self.values("method", "seed", "precision"))
         else:
             self.reject("without --results", "method", "precision")

@@ -1,7 +1,5 @@
 """The ``spn export`` command."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
@@ -9,6 +7,9 @@ from typing import Annotated
 from spn.cli.codes import Code
 from spn.cli.command import ModelCommand, ModelFile, flag, option
 from spn.cli.terminal import echo, print_data, print_diagnostics, print_note
+lazy from spn.io.loading import warn_needless_lossy
+lazy from spn.io.writing import serialize_model
+lazy from spn.viz.export import find_points
 
 
 @dataclass(kw_only=True)
@@ -30,10 +31,6 @@ class Export(ModelCommand):
     ] = False
 
     def run(self) -> int:
-        from spn.io.loading import warn_needless_lossy
-        from spn.io.writing import serialize_model
-        from spn.viz.export import find_points
-
         model = self.load(self.file, warn=False)
         exported = serialize_model(
             model, self.to or "", self.output, lossy=self.lossy, locate=find_points

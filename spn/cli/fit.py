@@ -1,7 +1,5 @@
 """The ``spn fit`` command."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -33,6 +31,9 @@ from spn.traces.fitting.resample import select_fitted
 from spn.traces.records import Trace
 from spn.traces.statistics import duration_statistics, statistics_table
 from spn.traces.steps import PHASES, steps
+lazy from spn.viz.diagram.draw import choose_format
+lazy from spn.viz.diagram.labels import distribution_text
+lazy from spn.viz.plot import FORMATS, Plot, fit_charts
 
 MAX_OPERATIONS = 10
 FIT_OPTIONS = ("family", "criterion", "method", "zeros", "censored")
@@ -79,9 +80,6 @@ class FitDurations(TableCommand):
             self.reject("with --json", "verbose")
         path = trace_path(self.file)
         if self.plot:
-            from spn.viz.diagram.draw import choose_format
-            from spn.viz.plot import FORMATS
-
             choose_format(self.plot, None, FORMATS)
         if self.family not in RANKED_FAMILIES:
             self.reject(f"with --family {self.family}", "criterion")
@@ -115,9 +113,6 @@ class FitDurations(TableCommand):
             )
             blocks.append(table)
         if self.plot:
-            from spn.viz.diagram.labels import distribution_text
-            from spn.viz.plot import Plot, fit_charts
-
             x, cut = self._sample(fit)
             charts = fit_charts(x, fit.distribution.cdf, fit.distribution.quantile, cut)
             Plot(

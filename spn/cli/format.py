@@ -1,7 +1,5 @@
 """The ``spn format`` command."""
 
-from __future__ import annotations
-
 import difflib
 import sys
 from contextlib import suppress
@@ -17,6 +15,8 @@ from spn.core.errors import DataError, ModelError, SpnError, make_error
 from spn.core.files import decode_text
 from spn.core.formatting import count
 from spn.core.outputs import create_output
+lazy from spn.io.sources import decode_source, read_bytes
+lazy from spn.io.writing import format_model, unroll_model
 
 
 @dataclass(kw_only=True)
@@ -69,9 +69,6 @@ class FormatFiles(ModelCommand):
 
     def _format(self, path: Path | None) -> bool:
         """Format a file, or stdin for None, and return whether the text changed."""
-        from spn.io.sources import decode_source, read_bytes
-        from spn.io.writing import format_model, unroll_model
-
         data = read_bytes(path) if path else sys.stdin.buffer.read()
         subject = path or decode_source(data, "<stdin>")
         if self.unroll:

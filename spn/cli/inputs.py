@@ -1,7 +1,5 @@
 """Parsing of command-line values: files, assignments, ranges and durations."""
 
-from __future__ import annotations
-
 import glob
 import os
 import re
@@ -24,6 +22,8 @@ from spn.core.errors import (
 )
 from spn.core.resources import folder
 from spn.core.shell import join_command
+lazy from spn.core.expr.units import TIME_UNITS
+lazy from spn.io.sources import STDIN, split_net_name
 
 MAX_POINTS = 100_000
 INTEGERS = re.compile(r"([+-]?\d+)(?:\s*\.\.\s*([+-]?\d+))?")  # one, or a range
@@ -64,8 +64,6 @@ def trace_path(text: str) -> Path:
 
 def model_file(text: str) -> Path:
     """Return the path of a model, which may be bundled, ``FILE#NET``, or ``-`` for stdin."""
-    from spn.io.sources import STDIN, split_net_name
-
     if text in ("-", str(STDIN)):
         return STDIN
     path, net = split_net_name(text)
@@ -178,8 +176,6 @@ def parse_span(text: str) -> tuple[str, str] | None:
 
 def parse_duration(text: str, *, allow_zero: bool = False) -> float:
     """Parse a duration such as ``90`` or ``10 min`` into seconds; 0 requires `allow_zero`."""
-    from spn.core.expr.units import TIME_UNITS
-
     match = re.fullmatch(rf"{_NUMBER}\s*({'|'.join(TIME_UNITS)})?", str(text).strip())
     if not match or not (allow_zero or Fraction(match[1])):
         raise BadParameter(f'expected a positive duration such as 90 or "10 min", got {text!r}')

@@ -1,7 +1,5 @@
 """The entry point of the ``spn`` command, which turns every outcome into an exit code."""
 
-from __future__ import annotations
-
 import gc
 import io
 import os

@@ -1,7 +1,5 @@
 """The ``spn plan`` command."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import Annotated
@@ -11,6 +9,8 @@ from spn.cli.command import Checkpoint, option
 from spn.cli.predict import PredictionCommand
 from spn.cli.terminal import status
 from spn.core.budget import limit
+lazy from spn.sgd.planning.run import plan
+lazy from spn.simulation.executors import cluster
 
 
 @dataclass(kw_only=True)
@@ -45,9 +45,6 @@ class Plan(PredictionCommand):
     def run(self) -> int:
         options = self.collect_options() | self.values("deadline", "budget", "checkpoint")
         with limit(self.max_seconds), status.stage("listing plans"), ExitStack() as stack:
-            from spn.sgd.planning.run import plan
-            from spn.simulation.executors import cluster
-
             stack.enter_context(self.advise_conversion())
             if self.scheduler:
                 options["executor"] = stack.enter_context(cluster(self.scheduler))

@@ -1,7 +1,5 @@
 """The ``spn play`` command."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
@@ -13,6 +11,9 @@ from spn.cli.terminal import echo
 from spn.cli.watch import PAGE_SEED, PageCommand
 from spn.core.outputs import write
 from spn.simulation.streams import fresh_seed
+lazy from spn.viz.tokengame.frames import View
+lazy from spn.viz.tokengame.recordings import find_recording
+lazy from spn.viz.tokengame.standalone import standalone
 
 
 @dataclass(kw_only=True)
@@ -52,10 +53,6 @@ class Play(ModelCommand, PageCommand):
             settings = self.overrides(model_file(self.file))
             seed = PAGE_SEED if self.seed is None else self.seed
             return self.serve([self.file], settings, seed, self.lossy, game=(0, follow))
-
-        from spn.viz.tokengame.frames import View
-        from spn.viz.tokengame.recordings import find_recording
-        from spn.viz.tokengame.standalone import standalone
 
         self.reject("with -o", "port", "no_browser")
         view = View(self.load(self.file))

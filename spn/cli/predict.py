@@ -1,13 +1,11 @@
 """The ``spn predict`` command."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Literal
+from typing import Annotated, Any, Literal
 
 from typer import Argument
 
@@ -29,9 +27,10 @@ from spn.core.display import ResultBlock
 from spn.core.errors import DataError, make_error
 from spn.core.output_kinds import OutputKind
 from spn.core.outputs import check_output, check_text_output
-
-if TYPE_CHECKING:
-    from spn.sgd.prediction.report.result import Prediction
+lazy from spn.sgd.prediction.report.result import MAX_WARNINGS, Prediction
+lazy from spn.sgd.prediction.run import predict
+lazy from spn.viz.output import IMAGE_FORMATS, output_format, save
+lazy from spn.viz.prediction import save_timeline
 
 
 @dataclass(kw_only=True)
@@ -141,16 +140,12 @@ class PredictionCommand(TraceCommand):
             raise DataError(replace(first, help=f"{first.help}; {note}")) from None
 
     def _shows_percentiles(self) -> bool:
-        from spn.viz.output import IMAGE_FORMATS
-
         suffixes = {Path(path).suffix[1:].lower() for path in self.output or ()}
         has_document = bool(suffixes - {*IMAGE_FORMATS, "spn"})
         return self.verbose or self.json or has_document
 
     def present(self, prediction: Prediction, shown: Sequence[ResultBlock] = ()) -> int:
         """Print what has not been `shown`, write the output files and return the exit code."""
-        from spn.sgd.prediction.report.result import MAX_WARNINGS
-
         if self.json:
             print_json(data := prediction.to_dict())
             for warning in data["warnings"][:MAX_WARNINGS]:
@@ -213,8 +208,6 @@ class Predict(PredictionCommand):
             status.stage("modelling the job"),
             self.advise_conversion(),
         ):
-            from spn.sgd.prediction.run import predict  # The import counts towards the time limit.
-
             prediction = predict(
                 self.files or (), preview=None if self.json else print_table, **options
             )
@@ -223,8 +216,6 @@ class Predict(PredictionCommand):
 
 def _check_output(path: str) -> None:
     """Reject unknown formats, and files that must not be replaced, before the work."""
-    from spn.viz.output import output_format
-
     if path.lower().endswith(".json"):
         check_output(path, OutputKind.TIMELINE)
     elif path.endswith(".spn"):
@@ -234,9 +225,6 @@ def _check_output(path: str) -> None:
 
 
 def _save(prediction: Prediction, path: str, command: str) -> list[Path]:
-    from spn.viz.output import save
-    from spn.viz.prediction import save_timeline
-
     if "steps" not in prediction.measures and path.lower().endswith((".spn", ".json")):
         message = f"cannot write {path}: a model or a timeline needs the time of a step"
         raise make_error(DataError, "E0840", message, help="give a recording or -p compute=TIME")

@@ -1,7 +1,5 @@
 """The ``spn prove`` command."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated
 
@@ -10,6 +8,7 @@ from spn.cli.command import Json, Lossy, MaxSeconds, ModelCommand, ModelFile, Ve
 from spn.cli.inputs import parse_assignments, parse_names, usage_error
 from spn.cli.terminal import print_blocks, print_json, print_note, status
 from spn.core.outputs import write
+lazy from spn.solvers.verification.prove import prove
 
 
 @dataclass(kw_only=True)
@@ -37,8 +36,6 @@ class Prove(ModelCommand):
     lossy: Lossy = False
 
     def run(self) -> int:
-        from spn.solvers.verification.prove import prove
-
         if self.json:
             self.reject("with --json", "verbose")
         if self.output is not None and not self.output.endswith(".smt2"):

@@ -1,7 +1,5 @@
 """The ``spn record`` command."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """The ``spn sensitivity`` command."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated, Any
 
@@ -9,6 +7,7 @@ from spn.cli.command import AnalysisCommand, MaxStates, Method, ModelFile, optio
 from spn.cli.inputs import parse_names
 from spn.cli.terminal import print_note, status
 from spn.core.shell import format_command
+lazy from spn.experiments.sensitivity import sensitivity
 
 
 @dataclass(kw_only=True)
@@ -31,8 +30,6 @@ class Sensitivity(AnalysisCommand):
     max_states: MaxStates = None
 
     def analyse(self, options: dict[str, Any]) -> int:
-        from spn.experiments.sensitivity import sensitivity
-
         if self.method not in ("auto", "simulate"):
             self.reject(f"with --method {self.method}", "seed", "precision")
         model = self.load(self.file)

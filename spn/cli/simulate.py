@@ -1,11 +1,9 @@
 """The ``spn simulate`` command."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 from spn.cli.answer import describe_result
 from spn.cli.codes import exit_code
@@ -17,9 +15,16 @@ from spn.core.formatting import count, number
 from spn.core.keywords import UnknownOptionError
 from spn.core.note import Note
 from spn.core.table import Align, Column, Table
-
-if TYPE_CHECKING:
-    from spn.core.model import Model
+lazy from spn.core.model import Model
+lazy from spn.core.result import record_to_json
+lazy from spn.experiments.per_worker import per_worker
+lazy from spn.simulation import simulate
+lazy from spn.simulation.history import Written, path, write_path
+lazy from spn.simulation.splitting import splitting
+lazy from spn.simulation.timeline import FURTHEST, write_timeline
+lazy from spn.solvers.auto.preview import Preview
+lazy from spn.viz.output import IMAGE_FORMATS
+lazy from spn.viz.plot import plot
 
 SPLITTING_OPTIONS = {"splitting", "levels"}
 
@@ -76,9 +81,6 @@ class Simulate(AnalysisCommand):
             raise make_error(AnalysisError, "E0616", message, help="leave it out") from None
 
     def _simulate(self, options: dict[str, Any]) -> int:
-        from spn.simulation import simulate
-        from spn.solvers.auto.preview import Preview
-
         model = self.load(self.file)
         if self.max_seconds:
             options["max_seconds"] = math.ceil(100 * budget.remaining()) / 100
@@ -87,8 +89,6 @@ class Simulate(AnalysisCommand):
                 return self._write_run(model, self.trajectory, options)
             options["progress"] = status.on_simulation
             if self.per_worker:
-                from spn.experiments.per_worker import per_worker
-
                 self.reject("with --per-worker", "histogram", "precise_for")
                 return self.present(per_worker(model, **options), [model])
             if self.histogram:
@@ -107,8 +107,6 @@ class Simulate(AnalysisCommand):
         return self.present(result, [model], blocks=[*blocks, *self.describe_inputs(model)])
 
     def _split(self, model: Model, options: dict[str, Any]) -> int:
-        from spn.simulation.splitting import splitting
-
         importance = options.pop("splitting", "auto")
         result = splitting(model, None if importance == "auto" else importance, **options)
         blocks = describe_result(result, model, self.verbose)
@@ -121,11 +119,6 @@ class Simulate(AnalysisCommand):
         return self.present(result, [model], blocks=blocks)
 
     def _write_run(self, model: Model, file: str, options: dict[str, Any]) -> int:
-        from spn.core.result import record_to_json
-        from spn.simulation.history import Written, path, write_path
-        from spn.simulation.timeline import FURTHEST, write_timeline
-        from spn.viz.output import IMAGE_FORMATS
-
         self.reject(
             "with --path",
             "histogram",
@@ -142,8 +135,6 @@ class Simulate(AnalysisCommand):
             horizon = horizon or (FURTHEST if "max_firings" in options else None)
             run = write_timeline(model, file, horizon, **options)
         elif Path(file).suffix[1:].lower() in IMAGE_FORMATS:
-            from spn.viz.plot import plot
-
             history = path(model, horizon, **options)
             plot(history, file)
             ending = history.ending.value

@@ -1,12 +1,10 @@
 """The ``spn solve`` command."""
 
-from __future__ import annotations
-
 import sys
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 from spn.cli.answer import describe_result, omit_stated, state_answer
 from spn.cli.codes import Code
@@ -18,10 +16,14 @@ from spn.core.note import Note, NoteKind
 from spn.core.source import position
 from spn.core.table import Column, Table
 lazy from spn.cli.check import diagnostic_record
-
-if TYPE_CHECKING:
-    from spn.core.model import Model
-    from spn.core.result import Result
+lazy from spn.core.model import Model
+lazy from spn.core.result import Result
+lazy from spn.experiments.cdf import cdf
+lazy from spn.experiments.sweep import declared_sweeps, sweep
+lazy from spn.experiments.transient import transient
+lazy from spn.solvers.auto.preview import Preview
+lazy from spn.solvers.auto.selection import add_properties, solve_measures
+lazy from spn.solvers.auto.survey import methods, predict_method, verify
 
 MAX_REASONS = 3  # listed for each method that does not apply
 
@@ -110,9 +112,6 @@ class Solve(AnalysisCommand):
 
     def _tabulate(self, model: Model, options: dict[str, Any]) -> int:
         """Compute a distribution or a curve over time, instead of the declared results."""
-        from spn.experiments.cdf import cdf
-        from spn.experiments.transient import transient
-
         chosen, *others = self.values("cdf", "histogram", "transient")
         self.reject(f"with --{chosen}", "verify", *others)
         if self.method not in ("auto", "simulate"):
@@ -134,9 +133,6 @@ class Solve(AnalysisCommand):
         return self.present(table, [model])
 
     def _solve_point(self, model: Model, options: dict[str, Any]) -> int:
-        from spn.solvers.auto.preview import Preview
-        from spn.solvers.auto.selection import solve_measures
-
         self.check_formats(plottable=False)
         if "horizon" in options:
             self.reject("with a horizon", "verify")
@@ -158,8 +154,6 @@ class Solve(AnalysisCommand):
         blocks = [*omit_stated(result.closing_blocks(self.verbose)), *self.describe_inputs(model)]
         if result.interrupted or not self.verify:
             return self.present(result, [model], data, blocks)
-        from spn.solvers.auto.survey import verify
-
         with status.stage("verifying"):
             check = verify(model, result, seed=self.seed)
         data["verification"] = check.details
@@ -170,8 +164,6 @@ class Solve(AnalysisCommand):
         )
 
     def _sweep(self, model: Model, options: dict[str, Any]) -> int:
-        from spn.experiments.sweep import declared_sweeps, sweep
-
         if self.method not in ("auto", "simulate") and "uncertainty" not in options:
             self.reject(f"with --method {self.method}", "seed")
         sizes = [len(points) for points in declared_sweeps(model)]
@@ -199,8 +191,6 @@ class Solve(AnalysisCommand):
         return self.present(table, [model], {"sweeps": [part.to_dict() for part in parts]}, blocks)
 
     def _explain(self, model: Model) -> int:
-        from spn.solvers.auto.survey import methods, predict_method
-
         survey = methods(model)
         name, measures = predict_method(model, survey)
         if self.json:
@@ -246,8 +236,6 @@ class Solve(AnalysisCommand):
 
 def _add_properties(measured: Result | None, model: Model, options: dict[str, Any]) -> Result:
     """Check the properties, but do not lose the measures if the user interrupts that."""
-    from spn.solvers.auto.selection import add_properties
-
     try:
         return add_properties(measured, model, options)
     except KeyboardInterrupt:

@@ -1,7 +1,5 @@
 """The ``spn states`` command."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Annotated
@@ -23,6 +21,10 @@ from spn.cli.draw import Theme
 from spn.cli.inputs import parse_fraction
 from spn.cli.terminal import print_blocks, print_json, print_note, status
 from spn.core.note import Note
+lazy from spn.experiments.stationary import stationary
+lazy from spn.statespace.states import states, states_headline, states_notes
+lazy from spn.statespace.summary_format import markings_grid, never_left_grid
+lazy from spn.viz.diagram.draw import choose_format, draw
 
 MAX_PLACES = 10  # that are printed by default
 MOST_PROBABLE = 20  # markings that are printed by default
@@ -78,8 +80,6 @@ class CountStates(ModelCommand):
         return self._summarise()
 
     def _list_probabilities(self) -> int:
-        from spn.experiments.stationary import stationary
-
         if self.method not in ("auto", "simulate"):
             self.reject(f"with --method {self.method}", "precision")
         top = self.listed
@@ -101,10 +101,6 @@ class CountStates(ModelCommand):
         return exit_code(converged=table.converged, interrupted=table.interrupted)
 
     def _summarise(self) -> int:
-        from spn.statespace.states import states, states_headline, states_notes
-        from spn.statespace.summary_format import markings_grid, never_left_grid
-        from spn.viz.diagram.draw import choose_format, draw
-
         if self.draw:
             choose_format(self.draw)
         else:

@@ -1,17 +1,18 @@
 """The ``spn structure`` command."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 from spn.cli.codes import Code
 from spn.cli.command import Json, Lossy, MaxSeconds, ModelCommand, ModelFile, Verbose, flag, option
 from spn.cli.terminal import print_blocks, print_json, status
 from spn.core.display import ResultBlock
-
-if TYPE_CHECKING:
-    from spn.core.model import Model
+lazy from spn.core.model import Model
+lazy from spn.core.result import record_to_json
+lazy from spn.routes.open_questions import require_answers
+lazy from spn.structural.analysis import bounds, structure
+lazy from spn.structural.liveness import decide_commoner, inapplicable
+lazy from spn.structural.summary_format import heading, sections, throughput_grid
 
 MAX_PLACES = 6  # that are printed by default
 SEARCH_SHARE = 0.1  # of the time limit; there are up to seven searches, besides linear programs
@@ -44,10 +45,6 @@ class ShowStructure(ModelCommand):
         return self.max_seconds
 
     def run(self) -> int:
-        from spn.structural.analysis import structure
-        from spn.structural.liveness import decide_commoner, inapplicable
-        from spn.structural.summary_format import heading, sections
-
         if self.json:
             self.reject("with --json", "verbose")
         model = self.load(self.file)
@@ -83,11 +80,6 @@ class ShowStructure(ModelCommand):
         return Code.OK
 
     def _bound_throughputs(self, model: Model) -> tuple[dict[str, Any], list[ResultBlock]]:
-        from spn.core.result import record_to_json
-        from spn.routes.open_questions import require_answers
-        from spn.structural.analysis import bounds
-        from spn.structural.summary_format import throughput_grid
-
         limits = bounds(require_answers(model), *self.transition or ())
         data = {"throughput": [record_to_json(b) for b in limits]}
         return data, [throughput_grid(limits, "" if model.unitless else "/s")]

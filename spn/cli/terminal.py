@@ -4,8 +4,6 @@ Rich is imported only for an interactive terminal. Pipes get plain text, which i
 COLUMNS is set, so that ``grep`` finds whole sentences.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import re
@@ -16,16 +14,20 @@ import threading
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Any, TextIO
+from typing import Any, TextIO
+
+lazy from rich.console import Console, Group
+lazy from rich.live import Live
+lazy from rich.progress_bar import ProgressBar
+lazy from rich.table import Table
+lazy from rich.text import Text
 
 from spn.cli.codes import Code
 from spn.core import budget
 from spn.core.display import ResultBlock, format_blocks, format_json
 from spn.core.errors import Diagnostic, render
 from spn.core.escapes import show_controls
-
-if TYPE_CHECKING:
-    from spn.core.result import Estimate
+lazy from spn.core.result import Estimate
 
 REFRESH = 0.1  # seconds between updates of the progress line
 FIRST_UPDATE = 0.5  # seconds until a terminal shows progress
@@ -125,9 +127,6 @@ class Status:
             if not stream.isatty() or os.environ.get("NO_COLOR"):
                 print(text, file=stream, flush=self.must_go_on)
                 return
-            from rich.console import Console
-            from rich.text import Text
-
             styled = Text(text)
             for pattern, style in STYLES.items():
                 styled.highlight_regex(f"(?m){pattern}", style)
@@ -158,12 +157,6 @@ class Status:
                 self._logged.update(self._estimates)
 
     def _redraw(self, line: str) -> None:
-        from rich.console import Console, Group
-        from rich.live import Live
-        from rich.progress_bar import ProgressBar
-        from rich.table import Table
-        from rich.text import Text
-
         if self._live is None:
             self._live = Live(
                 console=Console(stderr=True),

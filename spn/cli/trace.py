@@ -1,7 +1,5 @@
 """The ``spn trace`` command."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Annotated, Any
@@ -16,6 +14,13 @@ from spn.core.display import ResultBlock
 from spn.core.expr.dimensions import TIME
 from spn.core.formatting import count, number, quantity
 from spn.core.table import Align, Column, Table
+lazy from spn.sgd.reading.recording import read_recording
+lazy from spn.traces.export import write_records
+lazy from spn.traces.fitting.inputs import require_durations
+lazy from spn.traces.readers.folders import list_files
+lazy from spn.traces.readers.registry import read, sound
+lazy from spn.traces.records import Problem
+lazy from spn.traces.summary import summary
 
 MAX_LISTED = 12  # nodes, ranks and links
 _PHASE_MEANINGS = {
@@ -45,14 +50,6 @@ class ShowTrace(TableCommand):
     ] = None
 
     def run(self) -> int:
-        from spn.sgd.reading.recording import read_recording
-        from spn.traces.export import write_records
-        from spn.traces.fitting.inputs import require_durations
-        from spn.traces.readers.folders import list_files
-        from spn.traces.readers.registry import read, sound
-        from spn.traces.records import Problem
-        from spn.traces.summary import summary
-
         paths = list_files(map(trace_path, self.files))
         recording = read_recording(paths[0])
         trace = read(paths[0] if len(paths) == 1 else paths, **self.reader_options())

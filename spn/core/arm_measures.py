@@ -1,7 +1,5 @@
 """Measures of a transition with ``a or b``, which cover all its arms."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 

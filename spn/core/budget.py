@@ -9,8 +9,6 @@ The clock serves only the overall time limit of a call. Long loops call :func:`c
 variables, so a new thread starts without them.
 """
 
-from __future__ import annotations
-
 import math
 import signal
 import threading

@@ -1,7 +1,5 @@
 """Conversion of results to text, CSV, JSON, data frames and notebook HTML."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

@@ -4,8 +4,6 @@ Every error caused by user input is a :class:`SpnError` with one or more diagnos
 line prints these and selects the exit code. Any other exception is a bug.
 """
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Iterable, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Escaping of users' text, so that spreadsheets and terminals do not interpret it."""
 
-from __future__ import annotations
-
 import re
 
 # Leading apostrophes are part of the pattern, so that the escape can be undone without ambiguity.

@@ -1,7 +1,5 @@
 """Measures that cannot be computed, which must not prevent the results of the others."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import replace

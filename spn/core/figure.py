@@ -1,7 +1,5 @@
 """The drawing that the file of another tool stores with its net."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from spn.core.immutable import immutable

@@ -1,7 +1,5 @@
 """Reading a user's files, recording which were read, and noticing when one has changed."""
 
-from __future__ import annotations
-
 import math
 import os
 import stat
@@ -10,6 +8,8 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from pathlib import Path
 from typing import Any, BinaryIO
+
+lazy from charset_normalizer import from_bytes
 
 from spn.core.errors import DataError, make_error
 from spn.core.shell import advise_extra
@@ -26,8 +26,6 @@ def find_encoding(data: bytes, encodings: Sequence[str] = ENCODINGS) -> str:
     """Return the first encoding in which a text is valid, or else UTF-8."""
     if data.isascii():  # The import would add 20 ms to every command.
         return "utf_8"
-    from charset_normalizer import from_bytes
-
     matches = from_bytes(data, cp_isolation=list(encodings), threshold=math.inf)
     # The library's own ranking takes UTF-8 with a few symbols, such as ×, for Windows-1252.
     return min((match.encoding for match in matches), key=encodings.index, default="utf_8")

@@ -5,8 +5,6 @@ shortest text (``97.5 MiB`` rather than ``102.23616 MB``). Results are rounded t
 digits, and estimates to the precision of their interval.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterable, Mapping, Sequence

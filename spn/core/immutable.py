@@ -5,8 +5,6 @@ With hundreds of such classes, that was half the time of solving a small net. He
 only its own ``__init__``. The code that compares, hashes and prints it is written once, below.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import Field, dataclass, field, fields
 from operator import attrgetter

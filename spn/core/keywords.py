@@ -1,7 +1,5 @@
 """Checks and conversions of the keywords that public functions share."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import wraps

@@ -1,7 +1,5 @@
 """Results as LaTeX, in a file that compiles alone and can also be included in a paper."""
 
-from __future__ import annotations
-
 import math
 import re
 import unicodedata

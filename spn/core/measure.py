@@ -5,8 +5,6 @@ here. Each atom is a ratio of rewards (``Reward``). Solvers compute the rewards,
 :func:`value` combines them.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import field

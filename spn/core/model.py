@@ -1,7 +1,5 @@
 """Models: a net together with its measures, properties and parameter values."""
 
-from __future__ import annotations
-
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping

@@ -4,8 +4,6 @@ A note is a record. Code that selects, merges or ranks notes reads their `kind` 
 fields, and never their `message`, so that rewording a message cannot change any behaviour.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Sequence, Set
 from dataclasses import replace

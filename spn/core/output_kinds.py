@@ -4,14 +4,14 @@ Most formats are recognised by a part that spn always writes in the same way. Pe
 prose, so these get a *seal*, a last line with a checksum of the rest.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import zlib
 from collections.abc import Iterable
 from enum import StrEnum
 from pathlib import Path
+
+lazy from pyarrow.parquet import read_schema
 
 HEAD = 1 << 16  # bytes in which a signature is looked for
 _SEAL = re.compile(rb"Written by spn \(checksum ([0-9a-f][0-9a-f ]*)\)\.")
@@ -94,8 +94,6 @@ def _read_head(path: Path) -> bytes:
     if head.startswith(b"\x1f\x8b"):
         return zlib.decompressobj(31).decompress(head, HEAD)
     if head.startswith(b"PAR1"):
-        from pyarrow.parquet import read_schema
-
         return f"{','.join(read_schema(path).names)}\n".encode()
     return head
 

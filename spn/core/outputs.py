@@ -1,7 +1,5 @@
 """Writing output files, so that neither a failure nor a mistaken path loses a user's work."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

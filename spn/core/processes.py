@@ -5,8 +5,6 @@ no fork, and on macOS a copy can crash once Apple's frameworks are loaded. There
 *spawned*: it is a new interpreter, which needs about a second for its imports.
 """
 
-from __future__ import annotations
-
 import ctypes
 import gc
 import multiprocessing

@@ -5,8 +5,6 @@ so reformatting, renaming or moving a file does not change it. Nor must a new re
 checkpoints store digests: see ``ADDED`` in :mod:`spn.core.immutable`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import platform
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 The grammar and models are at the top level of a checkout, or inside the package in a wheel.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import stat

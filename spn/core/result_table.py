@@ -1,7 +1,5 @@
 """Tables of results, indexed by coordinates such as model, parameter values or time."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Container, Hashable, Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Source texts and locations within them."""
 
-from __future__ import annotations
-
 from spn.core.immutable import immutable
 
 

@@ -3,8 +3,6 @@
 SciPy has them too, but importing it takes longer than a simulation of a small net.
 """
 
-from __future__ import annotations
-
 import math
 from functools import lru_cache
 from itertools import count

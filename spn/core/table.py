@@ -1,7 +1,5 @@
 """Tables and their fixed-width text rendering. Cells are never truncated."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Sequence

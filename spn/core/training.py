@@ -6,8 +6,6 @@ of threads whose size is called ``workers``, a name is only a label. Code outsid
 therefore looks these names up only through this module.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from spn.core.formatting import count, join_names

@@ -1,7 +1,5 @@
 """Distribution functions of token delays and first-passage times."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 from dataclasses import replace

@@ -4,8 +4,6 @@ The wait in a busy queue is strongly curved, but its reciprocal is nearly straig
 therefore taken on the scale on which the points bend least. A kink remains on all of them.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import replace

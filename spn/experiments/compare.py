@@ -1,7 +1,5 @@
 """Comparison of models by one measure."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence

@@ -8,8 +8,6 @@ pair of models share the error probability (Bonferroni). Two crossings between n
 points are missed, unless they enclose the point at which a requirement is nearest to its limit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Columns and sentences that are computed from a table of one main measure."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace

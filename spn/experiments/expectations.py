@@ -5,8 +5,6 @@ tolerance. It fails once the two are clearly apart. Until then the simulation co
 interval never decides anything.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 from dataclasses import replace

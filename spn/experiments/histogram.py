@@ -1,7 +1,5 @@
 """Histograms of a marking expression, over time or at firings, and of gradients' staleness or age."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, replace

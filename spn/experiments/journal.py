@@ -5,8 +5,6 @@ Lines are only ever appended. Later releases must read them all, so a field that
 needs a default, and one that is renamed needs a translation here.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ A *speed* is a measure of how fast training advances, so its leader is called th
 rate may count losses or failures. The sentences then say only where it is highest and lowest.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import groupby

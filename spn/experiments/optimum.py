@@ -10,8 +10,6 @@ ends of every run of ties. This needs no smoothness, so it also finds a kink, or
 requirement. It misses a dip that lies between two values of the scan without affecting either.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Simulation with common random numbers, and intervals for differences between results."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

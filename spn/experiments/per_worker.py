@@ -1,7 +1,5 @@
 """What each worker contributes to training: its share of the gradients, and how old they are."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from fractions import Fraction

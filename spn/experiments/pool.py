@@ -1,7 +1,5 @@
 """Local worker processes. Loading a model is pure Python, so threads would share one core."""
 
-from __future__ import annotations
-
 import multiprocessing
 import pickle
 import re

@@ -6,8 +6,6 @@ Kim and Nelson, "A fully sequential procedure for indifference-zone selection in
 ACM TOMACS 11(3), 2001, doi:10.1145/502109.502111.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import replace

@@ -13,8 +13,6 @@ The *margin* of a requirement is the distance from its limit, relative to that l
 has the margin -0.5 against a limit of 2 min.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterable, Mapping, Sequence, Set

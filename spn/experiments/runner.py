@@ -1,7 +1,5 @@
 """The experiment runner: seeds, parallelism, time limits, failed points and checkpoints."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 import threading

@@ -1,7 +1,5 @@
 """Curves over time for measures that have no value at an instant, such as a utilisation or a delay."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any

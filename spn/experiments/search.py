@@ -1,7 +1,5 @@
 """What the searches over a range of one parameter share: the first scan, and the steps after it."""
 
-from __future__ import annotations
-
 import math
 import sys
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Sensitivity of measures to parameters and transition speeds, by finite differences."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set

@@ -5,8 +5,6 @@ sentences here only describe the verdicts at the values that were tried. An unde
 may not meet the requirements. If that could change the answer, both candidates are named.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The staleness columns of a comparison: the mean, the 99th percentile and the discarded share."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace

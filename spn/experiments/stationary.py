@@ -4,8 +4,6 @@ A Markov chain gives all probabilities at once. For any other net, each marking 
 ``P(#a == 1 and #b == 0 …)``, so that the usual methods and their convergence checks apply.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Mapping, Sequence

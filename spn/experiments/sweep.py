@@ -1,7 +1,5 @@
 """Parameter sweeps over one or several models."""
 
-from __future__ import annotations
-
 import math
 import os
 from collections.abc import Iterable, Iterator, Mapping

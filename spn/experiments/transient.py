@@ -1,7 +1,5 @@
 """Measures as functions of time. All times share one solution, or one set of replications."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

@@ -6,8 +6,6 @@ Cheng and Holland, J. Statistical Computation and Simulation 57 (1997) 219-241.
 Davison and Hinkley, Bootstrap Methods and their Application (1997), section 5.3.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace

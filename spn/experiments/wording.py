@@ -3,8 +3,6 @@
 Nothing is known between two such values, so a range is named only if it holds no others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import pairwise
 from typing import Any

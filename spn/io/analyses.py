@@ -1,7 +1,5 @@
 """The public forms of the analyses whose own layers cannot load a file."""
 
-from __future__ import annotations
-
 from spn.core.keywords import strict_keywords
 from spn.core.net.model import Net
 from spn.io.loading import ModelSource, load_if_path

@@ -1,7 +1,5 @@
 """The records from which a model is built, and built again with other values or data."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from copy import copy

@@ -3,8 +3,6 @@
 The compiler opens no files itself, and gets them through :class:`Files`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from fractions import Fraction
@@ -25,6 +23,11 @@ from spn.lang.distributions import Fitted, Resolver
 from spn.lang.include import Reader
 from spn.lang.syntax.ast import Text
 lazy from spn.lang.distribution_files import FILE_OPTIONS
+lazy from spn.traces import read_rows
+lazy from spn.traces.fitting import fit_file
+lazy from spn.traces.fitting.clean import outlier_warnings
+lazy from spn.traces.fitting.inputs import durations, has_one_duration, read_named, select_durations
+lazy from spn.traces.fitting.resample import refit_resampled, resample_indices
 
 
 def _check_importable(file: str) -> None:
@@ -120,15 +123,10 @@ class Files(Resolver, Reader):
     @_remembered
     def fit(self, file: Text, options: Mapping[str, str]) -> Fitted:
         """Fit a distribution to the durations in a file."""
-        from spn.traces.fitting import fit_file
-
         keywords: dict[str, Any] = dict(options)
         fitted = fit_file(self._find(file), **keywords)
         self.sample_sizes.append(fitted.distribution.sample_size)
         if self.bootstrap_seed is not None:
-            from spn.traces.fitting.inputs import select_durations
-            from spn.traces.fitting.resample import refit_resampled
-
             # The other options of fit(…) do not concern the reader.
             names = (*FILE_OPTIONS["empirical"], "censored")
             reading = {k: v for k, v in options.items() if k in names}
@@ -146,9 +144,6 @@ class Files(Resolver, Reader):
     @_remembered
     def rows(self, file: Text, options: Mapping[str, str]) -> dict[str, tuple[Exact, ...]]:
         """Read the columns of a table for ``joint``, in seconds."""
-        from spn.traces import read_rows
-        from spn.traces.fitting.clean import outlier_warnings
-
         columns = read_rows(self._find(file), warn=self.warnings.append, **options)
         totals: Any = sum(columns.values())
         self.warnings += outlier_warnings(totals / 1e9)
@@ -162,17 +157,12 @@ class Files(Resolver, Reader):
     @_remembered
     def examples(self, file: Text) -> Floats:
         """Read a table as an array of shape (rows, columns), in seconds."""
-        from spn.traces import read_rows
-
         columns = read_rows(self._find(file), warn=self.warnings.append)
         return np.asarray(np.column_stack(list(columns.values())) / 1e9)
 
     @_remembered
     def samples(self, file: Text, options: Mapping[str, str]) -> tuple[Exact, ...]:
         """Read the durations for ``empirical``, in seconds."""
-        from spn.traces.fitting.clean import outlier_warnings
-        from spn.traces.fitting.inputs import durations, has_one_duration, read_named
-
         reading = dict(options)
         name = reading.pop("name", None)
         mark = reading.pop("mark", None)
@@ -188,8 +178,6 @@ class Files(Resolver, Reader):
 
     def _select(self, file: Text, values: Any) -> Any:
         """Return the index of the values to use. Equally long series of a file share one draw."""
-        from spn.traces.fitting.resample import resample_indices
-
         if self.bootstrap_seed is None:
             return slice(None)
         return resample_indices(values, [self.bootstrap_seed, *Path(file.value).name.encode()])

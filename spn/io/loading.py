@@ -4,8 +4,6 @@
 the file becomes a *definition* (:mod:`spn.io.definitions`), which builds the model and stays with it.
 """
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reading the files of parameter values that the option ``--params`` takes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

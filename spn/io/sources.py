@@ -3,8 +3,6 @@
 A path that does not exist may name a bundled model. The live page tracks every file that is read.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import sys
@@ -27,6 +25,7 @@ from spn.core.files import (
 )
 from spn.core.source import Source
 from spn.io.formats import format_of
+lazy from spn.traces.files import ARCHIVES, GZIP
 
 MAX_FILE = 32 * 2**20  # bytes
 STDIN = Path("/dev/stdin")  # the path that means standard input, on every system
@@ -170,8 +169,6 @@ def _decode(data: bytes, path: Path | str) -> str:
     try:
         return decode_text(data, encodings=UNICODE)
     except UnicodeDecodeError as e:
-        from spn.traces.files import ARCHIVES, GZIP
-
         if kind := next(
             (
                 kind

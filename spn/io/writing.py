@@ -1,7 +1,5 @@
 """Writing models in the model language and in the formats of other tools."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -22,6 +20,9 @@ from spn.routes.open_questions import explain_refusal
 from spn.structural.lint.checks import lint_built_model
 from spn.structural.replicas.lumping import drop_hidden_order
 from spn.structural.token_identity import find_shared_queue
+lazy from spn.lang.source.format import format_source as canonical
+lazy from spn.lang.source.freeze import freeze_distributions
+lazy from spn.lang.source.netfile import model_text
 
 LANGUAGE = "spn"  # format key of the model language
 
@@ -31,17 +32,12 @@ def format_model(what: StrPath | Source, /, *, freeze: bool = False) -> tuple[So
 
     If ``freeze`` is true, each ``fit(...)`` is replaced by the fitted distribution.
     """
-    from spn.lang.source.format import format_source as canonical
-    from spn.lang.source.freeze import freeze_distributions
-
     source, base, _ = open_source(what)
     return source, freeze_distributions(source, Files(base)) if freeze else canonical(source)
 
 
 def unroll_model(what: StrPath | Source, /, *, params: Params | None = None) -> tuple[Source, str]:
     """Return the original source and a version with components, loops and parameters expanded."""
-    from spn.lang.source.netfile import model_text
-
     source, base, name = open_source(what)
     return source, model_text(ModelText.check(parse_text(source), name, base, params or {}).build())
 
@@ -61,8 +57,6 @@ def serialize_model(
     """
     model.net.unfold()
     if to == LANGUAGE or (not to and Path(path).suffix == f".{LANGUAGE}"):
-        from spn.lang.source.netfile import model_text
-
         omitted_parts = replace(model, expectations=tuple(e for e in model.expectations if e.where))
         warnings = omission_warnings(
             omitted_parts, "the text", measures=True, properties=True, order=True

@@ -1,7 +1,5 @@
 """The ``accept`` statement, which answers a question or silences a warning for some nodes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 

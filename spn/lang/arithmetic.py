@@ -4,8 +4,6 @@ A value is a number, a vector with one number per replica, or an expression over
 Whole numbers are Python integers, which are much faster than fractions.
 """
 
-from __future__ import annotations
-
 import math
 import operator
 from collections.abc import Callable, Sequence

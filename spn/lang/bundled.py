@@ -6,8 +6,6 @@ that file's statements. Those statements are the library's, and edited or added 
 A mechanism that repeats one line, such as ``param layers : count = 1``, has thus made a choice.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable
 from dataclasses import fields, is_dataclass

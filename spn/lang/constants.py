@@ -1,7 +1,5 @@
 """The parameters, arrays and functions of a file. Elements and calls are evaluated on demand."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections import Counter

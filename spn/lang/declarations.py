@@ -1,7 +1,5 @@
 """Entering a file's declarations in its scope, with errors for invalid or repeated names."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from spn.core.distributions.families import FAMILIES

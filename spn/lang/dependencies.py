@@ -9,8 +9,6 @@ A value that varies with an index counts as unknown and rules out nothing. The s
 include a parameter without effect, but it never misses one that has an effect.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Hashable, Iterable
 from dataclasses import replace

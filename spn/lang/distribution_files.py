@@ -1,7 +1,5 @@
 """File arguments and dimension checks shared by ordinary and joint distributions."""
 
-from __future__ import annotations
-
 from spn.core.errors import closest_match
 from spn.core.expr.dimensions import Dimension
 from spn.lang.infer import Context, Inference, describe_dimension

@@ -4,8 +4,6 @@ Parametric families are driven by :data:`spn.core.distributions.families.FAMILIE
 distributions (mix, shift, scale) and those read from files (fit, empirical) are special cases.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from spn.core.distributions.families import FAMILIES, Exponential

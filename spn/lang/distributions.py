@@ -1,7 +1,5 @@
 """Construction of distributions from expressions that have passed the type check."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Hashable, Mapping
 from dataclasses import dataclass, field

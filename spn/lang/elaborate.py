@@ -21,8 +21,6 @@ Errors from all passes are raised together. A statement that depends on an inval
 because the cause has already been reported. docs/theory/replicas.md has the theory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace

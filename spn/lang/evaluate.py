@@ -4,8 +4,6 @@ Constant parts become numbers, and the rest becomes a core expression. :mod:`spn
 markings and measures.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ A model file contributes all its statements except expectations and sweeps, whic
 defaults. A CSV file sets the array parameters that its columns name.
 """
 
-from __future__ import annotations
-
 import csv
 import os
 import re

@@ -1,7 +1,5 @@
 """Name resolution and dimension inference for expressions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence, Set
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
@@ -21,6 +19,7 @@ from spn.lang.scope import FormulaUse, Kind, Report, Scope, Symbol
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import COMBINATORS, FUNCTIONS, MEASURES, REDUCTIONS, quoted
 from spn.lang.syntax.units import MAX_POWER, is_reserved_unit, suggest_unit, unit_of
+lazy from spn.lang.syntax.errors.queries import explain_condition
 
 
 @immutable()
@@ -657,8 +656,6 @@ class Inference:
     def _average(self, node: ast.Call, argument: ast.Argument) -> Type | None:
         given = argument.given
         if given and given.text in self.scope.values and given.text not in self.scope.transitions:
-            from spn.lang.syntax.errors.queries import explain_condition
-
             call = node.span.source.text[node.span.start : node.span.end]
             arguments = call[call.index("(") + 1 : call.rindex(")")]
             value, _, condition = map(str.strip, arguments.rpartition("|"))

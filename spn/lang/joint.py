@@ -7,8 +7,6 @@ In ``Inference.works``, ``"step.forward"`` holds the dimension of one column. ``
 of unlisted columns, or None if all columns are listed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from spn.core.errors import closest_match

@@ -1,7 +1,5 @@
 """Loading of imported files, with detection of cycles and name clashes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 

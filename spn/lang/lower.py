@@ -1,10 +1,7 @@
 """Evaluation of expressions that read markings and measures."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -32,10 +29,8 @@ from spn.lang.replicas import NotSymmetricError, Partition
 from spn.lang.scope import EvaluationError, Kind, Report
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import MEASURES
+lazy from spn.routes.gradients.measures import GradientMeasures
 lazy from spn.routes.gradients.roles import check_roles
-
-if TYPE_CHECKING:
-    from spn.routes.gradients.measures import GradientMeasures
 
 MAX_NESTED_FORMULAS = 40
 TARGETS = {

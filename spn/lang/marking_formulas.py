@@ -5,8 +5,6 @@ statement becomes an :class:`ast.Formula`. The checker records each use in ``Sco
 and the evaluator replaces the use with the definition, so the built net does not contain the name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Set
 from dataclasses import replace
 

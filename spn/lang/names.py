@@ -1,7 +1,5 @@
 """The full names of an expanded model, such as ``w[2].idle``, and references to them."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Sequence

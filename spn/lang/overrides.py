@@ -1,7 +1,5 @@
 """Caller-supplied overrides for the parameters and distributions of a file."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """Evaluation and validation of parameter defaults and overrides."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from fractions import Fraction

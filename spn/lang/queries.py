@@ -1,7 +1,5 @@
 """Type checking of transient measures, passage times, quantiles, properties and sweeps."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from spn.core.errors import closest_match

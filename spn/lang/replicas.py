@@ -6,8 +6,6 @@ indices of all members. If a result differs between them, as ``slowdown[i]`` may
 and the expansion is repeated. ``i mod workers + 1`` differs for all members, so a ring is not folded.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field

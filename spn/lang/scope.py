@@ -5,8 +5,6 @@ transitions and links each have their own. A link and a transition must still di
 ``utilisation(...)`` accepts both.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """Evaluation of sweep points and ``where`` clauses, and validation of query arguments."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A model file with its imports resolved and its names and units checked, ready for any values."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from spn.core.errors import SpnError

@@ -1,7 +1,5 @@
 """Warnings about parts of a model file that have no effect."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import replace

@@ -17,8 +17,6 @@ terms only by a few inequalities. Which true facts are stated is a heuristic.
 If there are several classes of replicas, a witness is a choice of one replica from each class.
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Collection

@@ -6,8 +6,6 @@ N = 9. Multilinear interpolation gives the guess N - 1, and a last query proves 
 Only that query matters for soundness; the rest is a heuristic.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from itertools import product
 

@@ -19,8 +19,6 @@ finds a path there, which is written with symbolic indices and so covers many si
 are heuristics. A proof is sound because it ends only when Z3 shows that no example is left.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cache, cached_property
 from itertools import combinations_with_replacement, islice

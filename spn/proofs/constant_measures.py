@@ -14,8 +14,6 @@ one of these arguments shows that x is the same at all of them:
 Without a proof, the measure is left as it is.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
@@ -33,7 +31,11 @@ from spn.core.net.model import Net, cached_by_net
 from spn.proofs import Z3_LOCK
 from spn.structural.incidence import incidence
 from spn.structural.marked_graph import evaluate_at_firings
+lazy from spn.proofs.prover import MAX_GUESSED, Prover, create_provers
 lazy from spn.proofs.replicas import has_many_replicas
+lazy from spn.proofs.staleness import prove_staleness
+lazy from spn.statespace.properties import Exploration, check_small_graph
+lazy from spn.statespace.space import Limits
 lazy from spn.structural.proof import is_conserved, prove
 lazy from spn.structural.replicas.tokens import is_large, reduce_replicas
 
@@ -74,7 +76,6 @@ def prove_value_at_firings(model: Model, average: Average, value: int) -> bool:
 
     The simulator asks this when it has seen no other value.
     """
-    from spn.proofs.prover import MAX_GUESSED, Prover, create_provers
 
     def prove_with(prover: Prover, observed: Average) -> bool:
         transition = next(t for t in prover.net.transitions if t.name == observed.given)
@@ -101,9 +102,6 @@ def prove_value_at_firings(model: Model, average: Average, value: int) -> bool:
 
 def prove_fresh(model: Model) -> bool:
     """Return whether ``max_staleness(0)`` can be proved. The simulator asks this if it saw only 0."""
-    from spn.proofs.prover import Prover, create_provers
-    from spn.proofs.staleness import prove_staleness
-
     claim = Property(name="", claim="max_staleness", conditions=(as_node(0),))
     with _attempt_proof():
         if model.net.folded:
@@ -175,8 +173,6 @@ def _prove_folded(model: Model, p: Property) -> bool:
 
 
 def _attempt_folded_proof(model: Model, p: Property) -> bool:
-    from spn.proofs.prover import create_provers
-
     with _attempt_proof():
         (prover,) = create_provers(model)
         return prover.prove_property(p, is_quick=not is_large(model.net)) is not None
@@ -185,14 +181,9 @@ def _attempt_folded_proof(model: Model, p: Property) -> bool:
 
 def _prove_unfolded(model: Model, p: Property) -> bool:
     """Try the markings if they are few, and otherwise invariants."""
-    from spn.statespace.properties import Exploration, check_small_graph
-    from spn.statespace.space import Limits
-
     for _, verdict in check_small_graph(Exploration(model.net, Limits()), {0: p}):
         if verdict.untimed is not None:
             return verdict.untimed
-    from spn.proofs.prover import Prover
-
     with _attempt_proof():
         return Prover(model.net).prove_property(p, is_quick=True) is not None
     return False

@@ -12,8 +12,6 @@ The prover uses these equations without a further check, so they are computed in
 Missing a flow only loses proofs.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ Everything here is a heuristic. :mod:`spn.proofs.prover` checks each candidate b
 wrong guess costs only time.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 

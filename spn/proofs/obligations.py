@@ -6,8 +6,6 @@ of those by induction. The reader then need not trust the search that found them
 header of each script, lists what must still be trusted.
 """
 
-from __future__ import annotations
-
 import re
 import textwrap
 from collections.abc import Iterable, Iterator, Sequence

@@ -20,8 +20,6 @@ shrinks the background therefore needs an argument, but leaving it out would onl
 counterexamples in tests/proofs/test_progress.py show how training can stall.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Sequence
 from contextlib import suppress

@@ -24,8 +24,6 @@ A proof is returned as the list of the facts that it uses, in words. An empty li
 the condition holds in any marking. None means that no proof was found.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from copy import copy

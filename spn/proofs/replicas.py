@@ -4,8 +4,6 @@ This is a heuristic for speed. The number of markings grows exponentially with t
 proof on the folded net, which has one copy of them, takes about the same time for any number.
 """
 
-from __future__ import annotations
-
 from spn.core.net.model import Net
 from spn.structural.replicas.tokens import is_large
 

@@ -17,8 +17,6 @@ by the counterexample-guided search of :mod:`spn.proofs.circuits`. Which path is
 heuristic; Z3 then checks that it exists at every size, and how many tokens it holds.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection, Sequence
 

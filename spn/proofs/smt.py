@@ -12,8 +12,6 @@ Within :func:`record_obligations`, unsatisfiable queries are kept for export
 (:mod:`spn.proofs.obligations`). :func:`explain` gives them their comments.
 """
 
-from __future__ import annotations
-
 import math
 import operator
 from collections.abc import Callable, Iterator, Sequence

@@ -20,8 +20,6 @@ are heuristics.
 Rings have no parametric net, and are left to :mod:`spn.proofs.rings`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import partial

@@ -15,8 +15,6 @@ mechanisms that need these forms, among them Rennala and Ringmaster SGD. The cho
 all guesses are heuristics, since the prover keeps only what is inductive.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

@@ -12,8 +12,6 @@ of the net's graph exclude such transitions, without exploring any markings:
 Both searches err on the safe side: they may keep a transition that is in fact harmless.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Container, Iterable, Iterator, Mapping, Set

@@ -5,8 +5,6 @@ node of the question can influence what the measure reads. The times that an imp
 treated in the same way. The question about gradients has its own rule, in ``gradients.flow``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
@@ -26,6 +24,7 @@ from spn.core.net.joint import correlated_rows
 from spn.core.net.model import Net, Timed, change_timed, collect_names, timed_transitions
 from spn.structural.lint.checks import lint_built_model
 from spn.structural.lint.servers import find_concurrent
+lazy from spn.routes.influence import InfluenceGraph, measured_elements
 lazy from spn.structural.replicas.tokens import is_large
 
 
@@ -83,8 +82,6 @@ def _find_stopped(model: Model) -> dict[str, list[Diagnostic]]:
     # Writing out a large net would delay the question, and a shared draw links distant nodes.
     if is_large(model.net) or correlated_rows(model.net.unfold()):
         return dict.fromkeys(model.measure_names, questions)
-    from spn.routes.influence import InfluenceGraph, measured_elements
-
     net = model.net
     graph = InfluenceGraph(net)
     names = collect_names(net)

@@ -5,8 +5,6 @@ A prediction can have many warnings, but prints only the most important. They ar
 assumed and workers wait for 40 % of a step, the effect is 0.4.
 """
 
-from __future__ import annotations
-
 import math
 
 from spn.core.note import Note, NoteKind

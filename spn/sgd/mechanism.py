@@ -17,8 +17,6 @@ The *own* declarations of a mechanism are those outside the library. They are ch
 whereas the library's defaults are only examples.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from contextlib import contextmanager

@@ -9,8 +9,6 @@ columns of their observations are part of the format: an estimator that wants fu
 without them for inherited work, as it does without control variates. tests/simulation/test_upgrade.py has a file of each kind.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import re

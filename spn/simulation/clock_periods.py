@@ -1,7 +1,5 @@
 """The periods in which the clocks of one run are active, for Gantt charts."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections import defaultdict

@@ -9,8 +9,6 @@ References
 A. M. Law, Simulation Modeling and Analysis, 5th ed., 2015, section 11.2.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import cached_property
 from hashlib import blake2b

@@ -1,7 +1,5 @@
 """Limits, interruption and periodic tasks of a running simulation."""
 
-from __future__ import annotations
-
 import math
 import os
 import threading

@@ -5,8 +5,6 @@ To register a correction, append it to ``CORRECTIONS``, with a test of which mod
 test may err on the side of caution. Never remove or reorder an entry.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

@@ -4,8 +4,6 @@ Any :class:`concurrent.futures.Executor` or Dask ``Client`` can be used. Units h
 effects, so a unit that is lost with its worker is simply submitted again.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import BrokenExecutor, CancelledError, Executor, Future

@@ -3,8 +3,6 @@
 The trajectory is the first replication of a simulation with the same seed.
 """
 
-from __future__ import annotations
-
 import csv
 import math
 from collections.abc import Iterator

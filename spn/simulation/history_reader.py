@@ -1,7 +1,5 @@
 """Reading of trajectories written by :func:`write_path`."""
 
-from __future__ import annotations
-
 import csv
 from collections.abc import Iterator, Sequence
 from itertools import islice

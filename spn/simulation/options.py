@@ -1,7 +1,5 @@
 """Options of a simulation and their validation."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from numbers import Integral, Real

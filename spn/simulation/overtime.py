@@ -5,8 +5,6 @@ would see 90 % of its patients in time instead of 72 %. The net therefore runs o
 arrivals that are not measured, since these can still overtake.
 """
 
-from __future__ import annotations
-
 import math
 import zlib
 from collections.abc import Sequence

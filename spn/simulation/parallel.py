@@ -4,8 +4,6 @@ The limit on firings cuts the work at the same point however it is distributed. 
 allowances. A replication gets what those with lower numbers leave.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Progress reports of a simulation, with an estimate of the remaining time."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections import deque

@@ -10,8 +10,6 @@ simply joined by new ones. A long run replays its batches, and then *hands over*
 independent run, whose batches follow after a warm-up of their own.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace

@@ -4,8 +4,6 @@ A unit is self-contained and returns after a few seconds even if work remains. A
 therefore costs little, and interruptions are noticed quickly.
 """
 
-from __future__ import annotations
-
 import math
 import pickle
 import time

@@ -1,7 +1,5 @@
 """The error of values that have no sampling error, but depend on rounding in shared links."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from fractions import Fraction

@@ -5,8 +5,6 @@ ones. The measures are therefore divided by kind, and the results merged. For a 
 such as a pipeline, the faster max-plus recursion replaces the simulation of single events.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Creation of trajectories from independent random streams, and their division into batches."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import FIRST_EXCEPTION, Future, ThreadPoolExecutor, wait

@@ -9,8 +9,6 @@ Times are rounded to nanoseconds and written in microseconds.
 The run is the first replication of an event-queue simulation with the same seed.
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 import math

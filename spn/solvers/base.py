@@ -1,7 +1,5 @@
 """The interface of all solution methods, and the driver that they share."""
 
-from __future__ import annotations
-
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence

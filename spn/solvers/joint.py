@@ -1,7 +1,5 @@
 """Detection of dependent clocks and shared queues, which only simulation supports."""
 
-from __future__ import annotations
-
 from itertools import islice
 
 from spn.core.errors import MAX_REASONS, Diagnostic

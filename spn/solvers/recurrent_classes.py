@@ -5,8 +5,6 @@ have one. A job that either finishes or fails for good has two, and its long-run
 averages over both outcomes. A class is *absorbing* if it is a single marking in which nothing fires.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence

@@ -1,12 +1,10 @@
 """Simulation as a solution method."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from os import PathLike
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from spn.core import budget
 from spn.core.errors import AnalysisError, Diagnostic
@@ -16,9 +14,9 @@ from spn.core.net.model import timed_transitions
 from spn.core.result import Estimate, Result
 from spn.solvers.base import Solver
 from spn.statespace.space import Limits
-
-if TYPE_CHECKING:
-    from spn.simulation.control import Progress
+lazy from spn.simulation import simulate
+lazy from spn.simulation.control import Progress
+lazy from spn.simulation.estimators.transient import check_measures_supported
 
 NAME = "simulate"
 FIRINGS = 50_000  # per timed transition, for a precision of 1 %
@@ -63,8 +61,6 @@ class Simulation(Solver):
         return self._compute(model)
 
     def _check(self, model: Model) -> list[Diagnostic]:
-        from spn.simulation.estimators.transient import check_measures_supported
-
         return list(check_measures_supported(model))
 
     def estimate_cost(self, model: Model, limits: Limits) -> str:
@@ -78,8 +74,6 @@ class Simulation(Solver):
 
 def compute(model: Model, *, reason: str = "", **options: Any) -> Result:
     """Call :func:`spn.simulation.simulate` within the current time limit."""
-    from spn.simulation import simulate
-
     if math.isfinite(left := budget.remaining()):
         options["max_seconds"] = min(
             math.ceil(100 * left) / 100, options.get("max_seconds", math.inf)

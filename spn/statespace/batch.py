@@ -1,7 +1,5 @@
 """Evaluation of functions and clock counts over arrays of markings."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import numpy as np

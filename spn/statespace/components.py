@@ -1,7 +1,5 @@
 """Strongly connected components of a directed graph in compressed rows."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from spn import kernels

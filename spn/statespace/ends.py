@@ -7,8 +7,6 @@ fork. Both markings are dead, but only in the second do tokens wait for each oth
 The structure of the net tells them apart, unless the declarations of the model say otherwise.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

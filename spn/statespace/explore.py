@@ -5,8 +5,6 @@ transition is enabled, so that no time passes in it, and *tangible* otherwise. V
 eliminated, which leaves the rates between the tangible ones and the value of each reward in them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import numpy as np

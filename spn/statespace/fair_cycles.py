@@ -4,11 +4,8 @@ Delays cannot exclude a choice between immediate transitions, and cannot keep a 
 ever. A cycle that needs neither is *fair*. If there is none, training continues for any delays.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from functools import cached_property
-from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -40,9 +37,7 @@ from spn.statespace.components import reaching
 from spn.statespace.interruptions import find_shortages
 from spn.statespace.progress import find_components, find_timeouts, list_goals, select_arcs
 from spn.statespace.space import Graph
-
-if TYPE_CHECKING:
-    from spn.statespace.abstraction.graph import AbstractGraph
+lazy from spn.statespace.abstraction.graph import AbstractGraph
 
 
 class FairCycles:

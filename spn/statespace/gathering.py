@@ -5,8 +5,6 @@ A transition *gathers* if it needs as many tokens as can ever arrive before it f
 quorum, counts too while more tokens wait than a firing could have left over.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Set
 from dataclasses import replace
 from functools import cached_property

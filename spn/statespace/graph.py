@@ -1,7 +1,5 @@
 """Breadth-first construction of the reachability graph, including vanishing markings."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from spn.core.arrays import Floats

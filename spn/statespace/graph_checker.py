@@ -1,7 +1,5 @@
 """Model checking of properties on a finite graph, with shortest counterexamples."""
 
-from __future__ import annotations
-
 from collections import deque
 
 import numpy as np

@@ -11,8 +11,6 @@ build in twenty that fails, a fixed share of those that have waited still arrive
 diverges. A timeout, however, may remove exactly the jobs that wait long, and the limit is unknown.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace

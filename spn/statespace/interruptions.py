@@ -1,7 +1,5 @@
 """Where in a graph of markings a clock loses its tokens, and where it outlasts an instant."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from spn.core import budget

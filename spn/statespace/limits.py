@@ -1,7 +1,5 @@
 """Resource limits and periodic unboundedness checks during exploration."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from spn.core.errors import LimitExceededError, SpnError, make_error

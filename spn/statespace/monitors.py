@@ -1,7 +1,5 @@
 """Refutation of properties by markings that the timed net reaches."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import deque
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Markings packed into 64-bit words, with one bit field per place."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from typing import Any

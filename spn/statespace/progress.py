@@ -5,8 +5,6 @@ or the updates. :mod:`spn.statespace.fair_cycles` shows whether that holds for a
 :mod:`spn.proofs.progress` proves it from invariants.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from dataclasses import replace

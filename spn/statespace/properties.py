@@ -6,8 +6,6 @@ verdict carries over only if timing excludes no firing order (see :mod:`spn.stat
 Otherwise it is undecided here. :mod:`spn.solvers.verification.stages` lists these checks with others.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Reward vectors of large state spaces, computed on access from packed markings."""
 
-from __future__ import annotations
-
 import math
 import sys
 from collections.abc import Iterator, Mapping, Sequence

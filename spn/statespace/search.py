@@ -5,8 +5,6 @@ repacked with a wider one. Fields start generous, and are cut to the structural 
 state space proves large.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from typing import Any

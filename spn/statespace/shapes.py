@@ -5,8 +5,6 @@ than the search and the solution together, so it is done once for each *shape*. 
 work is counted, so that limits and results do not depend on earlier calls.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Reachability graphs, Markov chains and the limits on their size."""
 
-from __future__ import annotations
-
 import math
 import os
 from collections.abc import Mapping

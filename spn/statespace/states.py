@@ -1,7 +1,5 @@
 """Summary of a state space: size, dead markings, recurrent classes and place bounds."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import field
 from typing import Any

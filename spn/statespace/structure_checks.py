@@ -1,7 +1,5 @@
 """Checks that decide properties from the structure of a net, without listing markings."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from fractions import Fraction
 

@@ -1,7 +1,5 @@
 """Tables that summarise a state space, for terminals and notebooks."""
 
-from __future__ import annotations
-
 from itertools import islice
 
 from spn.core.formatting import describe_marking, marking_text

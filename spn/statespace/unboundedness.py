@@ -8,8 +8,6 @@ adding tokens to them must not change which transitions compete. A pair that fai
 nothing, and the search continues.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """The untimed net, and the delays that may keep the timed net from following its runs."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

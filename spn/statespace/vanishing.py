@@ -7,8 +7,6 @@ and Heyman, Oper. Res. 33 (1985) 1107), which is accurate however small the exit
 without exit is a timeless trap.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 

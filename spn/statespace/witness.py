@@ -5,8 +5,6 @@ bounds on that work can be met with room to spare, the order has a positive prob
 L. Popova-Zeugmann, Time and Petri Nets, Springer (2013), chapter 3.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ Elimination is fraction-free (Bareiss 1968). Rows are divided by their greatest 
 instead of the previous pivot, which keeps the entries of sparse rows small.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 

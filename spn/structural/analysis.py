@@ -1,7 +1,5 @@
 """Entry points of structural analysis."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import Any, Protocol

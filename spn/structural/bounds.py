@@ -11,8 +11,6 @@ The bounds hold for all net extensions; see :mod:`spn.structural.incidence`. A p
 structural bound may still be bounded from the given initial marking.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Mapping, Set
 from contextlib import suppress

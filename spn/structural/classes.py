@@ -6,8 +6,6 @@ Choice Petri Nets). They consider only input and output arcs, all of weight 1. :
 assumptions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import pairwise
 

@@ -10,8 +10,6 @@ priority, and no capacity distinguishes them (Teruel and Silva 1996, Theor. Comp
 Immediates in equal conflict fire in proportion to their weights.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from itertools import product
 

@@ -1,7 +1,5 @@
 """Counters that are read only modulo a constant, as in ``if(#steps mod 100 == 0, …)``."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 

@@ -6,8 +6,6 @@ and stochastically shorter delays therefore cannot reduce any throughput (Baccel
 Quadrat 1992, Synchronization and Linearity, chapters 2 and 8).
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from typing import NamedTuple

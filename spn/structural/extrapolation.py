@@ -1,7 +1,5 @@
 """The warning that a model has more workers than its sample of durations supports."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

@@ -11,8 +11,6 @@ and a place weighting orthogonal to all columns is invariant. Inhibitors, tests,
 and priorities only disable firings, so these conclusions still hold with them.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Container, Mapping
 from fractions import Fraction

@@ -16,8 +16,6 @@ Liveness is concluded only if the net has plain arcs and its timing lets every e
 fire. Places that no transition requires are ignored.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from spn.core.formatting import join_names

@@ -4,12 +4,14 @@ A floating-point solution is only a candidate. It is rounded to fractions and co
 if it can be verified in integer arithmetic.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from fractions import Fraction
 from typing import Any
+
+lazy import numpy as np
+lazy from scipy.optimize import linprog
+lazy from scipy.sparse import csr_array
 
 from spn.core import budget
 from spn.core.grouping import sum_pairs
@@ -46,8 +48,6 @@ Rows = Sequence[Mapping[int, Real]]
 def solve_program(cost: Any, options: Mapping[str, Any] | None = None, **constraints: Any) -> Any:
     """Call :func:`scipy.optimize.linprog` with a limit on its iterations, and charge for them."""
     budget.spend(SETUP_WORK)  # before the slow import
-    from scipy.optimize import linprog
-
     matrices = [constraints.get(name) for name in ("A_ub", "A_eq")]
     entries = len(cost) + sum(int((a != 0).sum()) for a in matrices if a is not None)
     budget.spend(3 * entries)
@@ -77,8 +77,6 @@ def minimum(  # noqa: PLR0913 (one keyword for each option)
 
     The constraints are ``at_most x <= limits``, ``equal x = values`` and ``low <= x <= high``.
     """
-    import numpy as np
-
     if n > MAX_VARIABLES:
         return Solution("failed")
     if n == 0:
@@ -110,8 +108,6 @@ def minimum(  # noqa: PLR0913 (one keyword for each option)
 
 
 def _sparse(rows: Rows, n: int) -> Any:
-    from scipy.sparse import csr_array
-
     if not rows:
         return None
     starts = [0]
@@ -130,8 +126,6 @@ def is_optimal(solution: Solution, cost: Mapping[int, float], rows: Rows, ends: 
     HiGHS drops small coefficients and has absolute tolerances. Here each primal constraint, each
     dual constraint and the duality gap must hold relative to its own terms, whatever the scaling.
     """
-    import numpy as np
-
     if solution.x is None:
         return False
     x = np.maximum(solution.x, 0.0)

@@ -5,8 +5,6 @@ any circuit through it (Commoner, Holt, Even and Pnueli 1971, doi:10.1016/S0022-
 None of this needs the reachable markings.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import defaultdict
 from collections.abc import Iterator, Mapping

@@ -6,8 +6,6 @@ Chandy, Muntz and Palacios 1975, doi:10.1145/321879.321887). Serving a random wa
 same distribution of markings, and needs no order: each place gets the weight of its tokens.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import replace
 

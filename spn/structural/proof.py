@@ -12,8 +12,6 @@ and exact arithmetic verifies it. The method is incomplete. It is sound with inh
 capacities, priorities and timing, which only remove markings.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence, Set
 from contextlib import suppress

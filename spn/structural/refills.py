@@ -4,8 +4,6 @@ Such a clock starts again in spn, but runs on in tools that look only at tangibl
 out most of the candidates that :mod:`spn.core.net.interruptions` finds from the arcs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Set
 from dataclasses import replace
 

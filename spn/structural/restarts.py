@@ -1,7 +1,5 @@
 """The clocks that ``resets INSTANCE`` must end, because their work starts again in the same instant."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

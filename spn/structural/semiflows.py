@@ -10,8 +10,6 @@ adjacent if the union of their supports contains no third support, so every comb
 There can be exponentially many rays, and the search reports when it stops at a limit.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence

@@ -10,8 +10,6 @@ Minimal siphons are enumerated by problem partitioning (Cordone, Ferrarini and P
 Trans. SMC-A 35, 785).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 
 from spn.core.grouping import group_pairs

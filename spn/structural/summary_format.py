@@ -1,21 +1,16 @@
 """Text and tables for the results of structural analysis."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from spn.core.expr.text import name
 from spn.core.formatting import count, number
 from spn.core.table import Align, Column, Table
 from spn.structural.proof import weighted_sum
-
-if TYPE_CHECKING:
-    from spn.structural.analysis import Flows, Structure
-    from spn.structural.liveness import Commoner
-    from spn.structural.siphons import Places, Sets
-    from spn.structural.throughput import ThroughputBound
+lazy from spn.structural.analysis import Flows, Structure
+lazy from spn.structural.liveness import Commoner
+lazy from spn.structural.siphons import Places, Sets
+lazy from spn.structural.throughput import ThroughputBound
 
 MAX_LISTED = 12  # lines of a list, and terms of a sum
 MAX_INVARIANTS = 3  # that are printed by default

@@ -24,8 +24,6 @@ A badly scaled program is solved in fractions. If that takes too long, its badly
 dropped. A floating-point solution counts only if it passes a check that does not depend on scaling.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace

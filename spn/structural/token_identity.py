@@ -1,7 +1,5 @@
 """Where the clocks or the order of single tokens matter, so that a marking is not the whole state."""
 
-from __future__ import annotations
-
 from spn.core.expr.nodes import tokens
 from spn.core.expr.symbols import add_all, disjoin
 from spn.core.net.enabling import enabling_condition

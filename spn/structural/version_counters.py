@@ -5,8 +5,6 @@ and guards test ``#version - #seen[i]``. Adding one number to all of these place
 their growth is no sign that a simulation has yet to settle.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Set
 from dataclasses import replace
 

@@ -1,10 +1,9 @@
 """The arrival rate by hour of the day, and the test of whether it changes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 import numpy as np
+lazy from scipy.special import fdtrc
 
 from spn.core.arrays import Floats, Ints
 from spn.core.formatting import count, number
@@ -79,8 +78,6 @@ def find_hourly_rates(arrivals: Ints) -> dict[int, float]:
     freedom = observed.sum() - 1
     if statistic - freedom * dispersion < MIN_VARIATION**2 * counts.sum():
         return {}
-    from scipy.special import fdtrc
-
     if fdtrc(freedom, precision, statistic / freedom / dispersion) > SIGNIFICANCE:
         return {}
     first = 0 if observed.all() else hour[0]

@@ -1,7 +1,5 @@
 """Classification of trace records by category and name."""
 
-from __future__ import annotations
-
 import math
 import re
 from functools import lru_cache

@@ -4,8 +4,6 @@ A collective kernel runs from the arrival of its rank until all ranks have finis
 to arrive waits least, so the minimum duration over ranks is taken as the service time.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from spn.core.arrays import Flags, Ints

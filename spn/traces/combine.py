@@ -1,7 +1,5 @@
 """Merging of traces stored as one file per rank or per step."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import replace

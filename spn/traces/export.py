@@ -1,7 +1,5 @@
 """Export of trace records to CSV and Parquet."""
 
-from __future__ import annotations
-
 import csv
 from collections.abc import Iterator
 from pathlib import Path

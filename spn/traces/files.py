@@ -3,8 +3,6 @@
 Files are read in chunks, so that neither a large trace nor a gzip bomb exhausts memory.
 """
 
-from __future__ import annotations
-
 import codecs
 import gzip
 import hashlib

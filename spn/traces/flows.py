@@ -1,7 +1,5 @@
 """Dependencies from Chrome flow events, and detection of improperly nested records."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from spn.core.arrays import Flags, Ints

@@ -1,7 +1,5 @@
 """Set operations on sorted, disjoint time intervals with integer endpoints."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Which GPUs a traced process used, and whether the profiler kept their kernels."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from spn.core.arrays import Flags, Ints

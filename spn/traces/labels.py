@@ -4,8 +4,6 @@ A name stands for the time of a whole step only if every word of it is known to 
 other word may restrict it to a part of the step, as in ``optimizer step time``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from enum import Enum, auto

@@ -1,7 +1,5 @@
 """Matching of device records with the host calls that launched them, by correlation ID."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import numpy as np

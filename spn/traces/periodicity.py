@@ -5,8 +5,6 @@ An operation that runs once per step recurs after a constant number of records o
 with that period, the one preceded by the longest idle time starts the step.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 import numpy as np

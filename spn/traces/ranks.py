@@ -1,7 +1,5 @@
 """The ranks of traces that hold several workers, and their positions in a parallel layout."""
 
-from __future__ import annotations
-
 import re
 
 import numpy as np

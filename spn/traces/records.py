@@ -1,7 +1,5 @@
 """The record table that all trace readers produce."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container, Mapping
 from dataclasses import field, fields

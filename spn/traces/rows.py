@@ -3,8 +3,6 @@
 Joint distributions (:mod:`spn.core.distributions.joint`) sample entire rows of such tables.
 """
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Callable, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Summary statistics of the durations of an operation or phase."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

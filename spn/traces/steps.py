@@ -25,8 +25,6 @@ file of a trace, and a *rank* is one process of the job. All times are in nanose
 Steps that are dropped for these reasons are reported in ``Steps.problems``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """JSON-compatible summaries of traces. Times are in seconds."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

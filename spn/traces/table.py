@@ -4,8 +4,6 @@ Names are interned and rows are converted to narrow integer columns in blocks. A
 50 bytes and no Python object, which matters for traces with millions of records.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections import Counter, defaultdict
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Steps of tables and logs, whose rows give durations but no timeline."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from itertools import product

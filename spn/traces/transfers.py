@@ -5,8 +5,6 @@ receiver posts its request before the data is ready. Overlapping transfers are t
 and link capacity is fitted to the size and length of the resulting busy periods.
 """
 
-from __future__ import annotations
-
 from dataclasses import fields
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Chart descriptions shared by the matplotlib renderer and the HTML report."""
 
-from __future__ import annotations
-
 import math
 from typing import Any, Literal
 

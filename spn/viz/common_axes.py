@@ -1,7 +1,5 @@
 """Charts of one measure in several models, on equal axes so that they can be compared by eye."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import replace

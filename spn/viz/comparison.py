@@ -1,7 +1,5 @@
 """What only a comparison plots: a map of the best model, staleness, and the limits of requirements."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """The structure of a report, which :mod:`spn.viz.html` renders."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from spn.core.display import ResultBlock

@@ -1,7 +1,5 @@
 """Export of models, with the positions of their diagram for the formats that store a drawing."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from dataclasses import replace
@@ -17,6 +15,9 @@ from spn.core.net.arms import group_alternatives
 from spn.core.net.model import Timed
 from spn.io.loading import ModelSource, load_if_path
 from spn.io.writing import serialize_model
+lazy from spn.viz.diagram.draw import draw
+lazy from spn.viz.diagram.layout import sample_spline
+lazy from spn.viz.diagram.scene import ShapeGroup, Spline
 
 MAX_ARCS: Final = 600  # The layout of a larger net would take much longer than its export.
 MAX_DEVIATION: Final = 8.0  # points by which an exported arc may differ from its curve
@@ -24,10 +25,6 @@ MAX_DEVIATION: Final = 8.0  # points by which an exported arc may differ from it
 
 def find_points(model: Model) -> NetPoints:
     """Return the positions in the diagram of the unfolded net, or none if that cannot be drawn."""
-    from spn.viz.diagram.draw import draw
-    from spn.viz.diagram.layout import sample_spline
-    from spn.viz.diagram.scene import ShapeGroup, Spline
-
     if sum(len(t.arcs) for t in model.net.transitions) > MAX_ARCS:
         return {}
     if group_alternatives(model.net):  # Without its timer, each arm has a box of its own.

@@ -3,15 +3,13 @@
 System fonts supply characters that matplotlib's default font lacks, such as CJK scripts.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 from functools import cache
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from matplotlib.font_manager import FontEntry
+lazy from matplotlib.font_manager import FontEntry, FontProperties, findfont, fontManager
+lazy from matplotlib.ft2font import FT2Font
 
 FONT: Final = "DejaVu Sans"
 # Name prefix of fonts that contain only placeholder glyphs.
@@ -31,8 +29,6 @@ def missing_glyphs(texts: Iterable[str]) -> str:
 @cache
 def _fallback_fonts(characters: frozenset[str]) -> tuple[tuple[str, ...], frozenset[str]]:
     """Select fallback fonts greedily; return them and the characters still missing."""
-    from matplotlib.font_manager import fontManager
-
     missing = frozenset(filter(str.isprintable, characters)) - _character_set(FONT)
     fallbacks: list[str] = []
     upright = sorted({f.name for f in fontManager.ttflist if _is_regular(f)})
@@ -57,9 +53,6 @@ def _is_regular(font: FontEntry) -> bool:
 @cache
 def _character_set(name: str) -> frozenset[str]:
     """Return the characters that a font covers."""
-    from matplotlib.font_manager import FontProperties, findfont
-    from matplotlib.ft2font import FT2Font
-
     log = logging.getLogger("matplotlib.font_manager")
     level = log.level
     log.setLevel(logging.ERROR)

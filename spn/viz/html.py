@@ -4,8 +4,6 @@ Model names and descriptions are untrusted, so autoescaping is always on. Report
 resources, and their content security policy forbids network access.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

@@ -3,21 +3,20 @@
 A legend is below its axes, where it cannot cover data. Panels with the same series share one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import chain
 from textwrap import fill
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy from matplotlib.artist import Artist
+lazy from matplotlib.axes import Axes
+lazy from matplotlib.figure import Figure
+lazy from matplotlib.legend import Legend
+lazy from matplotlib.lines import Line2D
+lazy from matplotlib.transforms import ScaledTranslation
 
 from spn.viz.chart import NO_INTERVAL, Chart, Series
-
-if TYPE_CHECKING:
-    from matplotlib.artist import Artist
-    from matplotlib.axes import Axes
-    from matplotlib.figure import Figure
-    from matplotlib.legend import Legend
 
 MISSING: Final = "x"  # marks a point without a finite value on the axis
 UNBOUNDED_FILL: Final = "bottom"  # of the marker of an estimate without an interval
@@ -58,8 +57,6 @@ def _have_one_legend(charts: Sequence[Chart]) -> bool:
 
 def _list_entries(axes: Axes, chart: Chart) -> list[tuple[Artist, str]]:
     """Return the symbols and the labels for a legend."""
-    from matplotlib.lines import Line2D
-
     entries = list(zip(*axes.get_legend_handles_labels(), strict=True))
     symbol = partial(Line2D, [], [], color="black", linestyle="")
     if any(line.get_marker() == MISSING for line in axes.lines):
@@ -121,8 +118,6 @@ def _add_common_legend(figure: Figure, charts: Sequence[Chart]) -> float:
 
 def add_legend(axes: Axes, chart: Chart) -> float:
     """Put a legend below the axes, and return its height in pixels."""
-    from matplotlib.transforms import ScaledTranslation
-
     entries = _list_entries(axes, chart)
     if not entries:
         return 0.0

@@ -1,7 +1,5 @@
 """Writing results to files, in the format given by the suffix."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -13,6 +11,10 @@ from spn.core.outputs import check_output, check_text_output, write
 from spn.core.result import Result
 from spn.io.loading import ModelSource, load_if_path
 lazy from spn.core.result_table import ResultTable
+lazy from spn.sgd.prediction.report.result import Prediction
+lazy from spn.viz.html import page
+lazy from spn.viz.plot import plot
+lazy from spn.viz.report import build_prediction_report, build_report
 
 DOCUMENT_FORMATS = ("json", "csv", "html", "txt", "md", "tex")
 IMAGE_FORMATS = ("svg", "png", "pdf")
@@ -72,8 +74,6 @@ def save(
     form = output_format(path, plottable=isinstance(result, ResultTable))
     match form:
         case "svg" | "png" | "pdf":
-            from spn.viz.plot import plot
-
             assert isinstance(result, ResultTable)
             plot(result, path)
             return
@@ -95,10 +95,6 @@ def save(
 def _format_report(
     result: Result | ResultTable, models: Sequence[ModelSource], command: str
 ) -> str:
-    from spn.sgd.prediction.report.result import Prediction
-    from spn.viz.html import page
-    from spn.viz.report import build_prediction_report, build_report
-
     if isinstance(result, Prediction):
         return page(build_prediction_report(result, command))
     return page(build_report(result, [load_if_path(model) for model in models], command))

@@ -19,17 +19,18 @@ of tables: `trajectory_chart` shows token counts over time, and `fit_charts` com
 distribution with its sample.
 """
 
-from __future__ import annotations
-
 import math
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
 from itertools import compress, pairwise
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
+lazy from matplotlib.axes import Axes
+lazy from matplotlib.figure import Figure
+lazy from scipy.special import betaincinv
 
 from spn.core.arrays import Flags, Floats
 from spn.core.errors import AnalysisError, make_error, suggest
@@ -52,12 +53,11 @@ from spn.viz.comparison import (
     mark_optima,
 )
 from spn.viz.diagram.draw import choose_format
-
-if TYPE_CHECKING:
-    from matplotlib.axes import Axes
-    from matplotlib.figure import Figure
-
-    from spn.simulation.history import History
+lazy from spn.sgd.prediction.report.result import Prediction
+lazy from spn.simulation.history import History
+lazy from spn.traces.fitting.censored import kaplan_meier
+lazy from spn.viz.prediction import list_charts
+lazy from spn.viz.render_chart import draw_on_axes, figure_bytes, open_figure, render_charts
 
 Measurements = Mapping[str, Iterable[tuple[float, float]]] | Iterable[tuple[float, float]]
 FORMATS: Final = ("svg", "png", "pdf")
@@ -95,8 +95,6 @@ class Plot:
     @cached_property
     def figure(self) -> Figure:
         """The matplotlib figure. Changes to it appear when the plot is saved or displayed."""
-        from spn.viz.render_chart import open_figure
-
         if self.axes:
             return self.axes[0].figure.figure  # The first may be a subfigure.
         with open_figure(self.charts, self.title) as figure:
@@ -104,8 +102,6 @@ class Plot:
 
     def render(self, form: str = "svg") -> bytes:
         """Render the figure as SVG, PNG or PDF."""
-        from spn.viz.render_chart import figure_bytes, render_charts
-
         # Once the user has had access to the figure, it may differ from what the charts describe.
         may_be_edited = self.axes or "figure" in vars(self)
         if may_be_edited:
@@ -214,9 +210,6 @@ def _default_charts(table: ResultTable) -> tuple[Chart, ...]:
     workers. Other tables get their maps of the best model or else `table_charts`, followed by any
     distributions of staleness.
     """
-    from spn.sgd.prediction.report.result import Prediction
-    from spn.viz.prediction import list_charts
-
     if "bins" in table.details and table.rows:
         return (_histogram_chart(table),)
     is_over_bandwidth = "bandwidth" in table.varying and "workers" not in table.varying
@@ -228,10 +221,6 @@ def _default_charts(table: ResultTable) -> tuple[Chart, ...]:
 
 def _plot_on_axes(charts: tuple[Chart, ...], title: str, ax: Axes | Iterable[Axes]) -> Plot:
     """Draw each chart on one of the user's matplotlib axes. Further axes are left alone."""
-    from matplotlib.axes import Axes
-
-    from spn.viz.render_chart import draw_on_axes
-
     panels = tuple(np.asarray(ax, dtype=object).flat)
     if not all(isinstance(axes, Axes) for axes in panels):
         raise TypeError(f"ax must be matplotlib axes, got {type(ax).__name__}")
@@ -537,8 +526,6 @@ def fit_charts(
     ``censored`` marks right-censored durations. They are not drawn, but set the probabilities of
     the others through the Kaplan-Meier estimate.
     """
-    from spn.traces.fitting.censored import kaplan_meier
-
     data = np.asarray(durations, dtype=float)
     cut = np.zeros(len(data), dtype=bool) if censored is None else censored
     order = np.lexsort((cut, data))
@@ -649,8 +636,6 @@ def _order_statistic_band(levels: Floats, indices: Any) -> tuple[Any, Any]:
     The k-th smallest of n uniform values has the distribution Beta(k, n + 1 - k). With censoring,
     n is the size of a complete sample that has the variance of Greenwood's formula.
     """
-    from scipy.special import betaincinv
-
     after = 1 - levels
     before = np.append(1.0, after[:-1])
     with np.errstate(divide="ignore", invalid="ignore"):

@@ -1,7 +1,5 @@
 """Plots, reports and exports of a prediction."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections import defaultdict

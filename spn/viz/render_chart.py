@@ -6,8 +6,6 @@ in their dashes. SVG groups are named ``series-N``, ``targets-N`` and ``legend-N
 the HTML report.
 """
 
-from __future__ import annotations
-
 import io
 import math
 from collections import Counter
@@ -16,9 +14,19 @@ from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from itertools import pairwise, product
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
 
 import numpy as np
+lazy import matplotlib
+lazy from matplotlib import rc_context
+lazy from matplotlib.axes import Axes
+lazy from matplotlib.backends.backend_agg import FigureCanvasAgg
+lazy from matplotlib.colors import to_rgba
+lazy from matplotlib.container import BarContainer
+lazy from matplotlib.figure import Figure
+lazy from matplotlib.text import Annotation
+lazy from matplotlib.ticker import FixedLocator, MaxNLocator
+lazy from matplotlib.transforms import Bbox
 
 from spn.core.arrays import Floats
 from spn.core.errors import AnalysisError, make_error
@@ -33,12 +41,6 @@ from spn.viz.legends import (
     escape_math,
     label_series,
 )
-
-if TYPE_CHECKING:
-    from matplotlib.axes import Axes
-    from matplotlib.figure import Figure
-    from matplotlib.text import Annotation
-    from matplotlib.transforms import Bbox
 
 COLOURS: Final = ("#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#000000")
 MARKERS: Final = ("o", "s", "^", "D", "v", "P", "X")
@@ -77,10 +79,6 @@ def render_charts(charts: Sequence[Chart], form: str, title: str = "", scale: fl
 @contextmanager
 def open_figure(charts: Sequence[Chart], title: str = "", scale: float = 1) -> Iterator[Figure]:
     """Draw charts in a grid. Their style stays in force until the block ends."""
-    import matplotlib
-    from matplotlib.backends.backend_agg import FigureCanvasAgg
-    from matplotlib.figure import Figure
-
     with matplotlib.rc_context(
         cast(Any, {**_STYLE, "font.family": families(_texts(charts, title))})
     ):
@@ -145,8 +143,6 @@ def _size(charts: Sequence[Chart]) -> tuple[float, float]:
 
 def figure_bytes(figure: Figure, form: str) -> bytes:
     """Serialise a figure without a timestamp."""
-    from matplotlib import rc_context
-
     buffer = io.BytesIO()
     dates = {"svg": {"Date": None}, "pdf": {"CreationDate": None}}
     with rc_context({"pdf.fonttype": 42}):  # TrueType, since publishers reject Type 3 fonts
@@ -227,8 +223,6 @@ def _get_symbol(symbols: Sequence[str], i: int) -> str:
 
 def _draw_map(axes: Axes, chart: Chart) -> None:
     """Fill each cell with the colour of its series. Series that tie share it in stripes."""
-    from matplotlib.colors import to_rgba
-
     sharers = Counter(cell for s in chart.series for cell in zip(s.x, s.y, strict=True))
     filled = Counter[tuple[float, float]]()
     for i, s in enumerate(chart.series):
@@ -386,8 +380,6 @@ def _series(axes: Axes, s: Series, i: int, pattern: int) -> None:
 
 def _shade_unstable(axes: Axes, s: Series, colour: str) -> None:
     """Shade each point without a steady state, up to halfway to its neighbours."""
-    from matplotlib.colors import to_rgba
-
     # The hatching tells this range from the band of an interval.
     style: dict[str, Any] = {
         "facecolor": to_rgba(colour, 0.06),
@@ -447,9 +439,6 @@ def _errors(s: Series) -> Floats:
 
 
 def _bars(axes: Axes, chart: Chart) -> None:
-    from matplotlib.container import BarContainer
-    from matplotlib.ticker import MaxNLocator
-
     # A user's axes may already have bars, such as another histogram, which must remain visible.
     n_earlier = sum(isinstance(container, BarContainer) for container in axes.containers)
     count = len(chart.categories)
@@ -546,8 +535,6 @@ def _shorten_lines(label: str) -> str:
 
 
 def _configure_axis(axes: Axes, axis: Axis, side: str) -> None:
-    from matplotlib.ticker import MaxNLocator
-
     ticks = axes.xaxis if side == "x" else axes.yaxis
     set_scale = axes.set_xscale if side == "x" else axes.set_yscale
     ticks.set_label_text(escape_math(axis.title))
@@ -571,8 +558,6 @@ def _configure_axis(axes: Axes, axis: Axis, side: str) -> None:
 
 def _focus_axis(axes: Axes, centre: float, width: float) -> None:
     """Make the y axis linear within `width` of `centre`, and logarithmic further away."""
-    from matplotlib.ticker import FixedLocator
-
     axes.set_yscale(
         "function",
         functions=(

@@ -1,7 +1,5 @@
 """The content of HTML reports. :func:`spn.viz.html.page` renders it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
@@ -25,6 +23,7 @@ from spn.viz.diagram.draw import Drawing, draw
 from spn.viz.document import Block, Document, Folded, Net, Prose, Section, Verbatim
 from spn.viz.plot import table_charts
 from spn.viz.prediction import list_charts, list_sections
+lazy from spn.viz.diagram.schedule import MAX_SHOWN, align_schedules
 
 MAX_OPEN_ROWS = 40  # longer tables start collapsed
 
@@ -122,8 +121,6 @@ def _choose_size(model: Model, table: ResultTable) -> Model:
 
     A sweep often starts with one worker, which needs no coordination.
     """
-    from spn.viz.diagram.schedule import MAX_SHOWN
-
     name = model.size_parameter
     if name and name in table.varying and model.definition:
         sizes = {row.coordinates.get(name, 0) for row in table}
@@ -135,8 +132,6 @@ def _choose_size(model: Model, table: ResultTable) -> Model:
 
 def _compare_drawings(models: Sequence[Model], table: ResultTable) -> Iterator[Block]:
     """Yield the overview of each model, above a Gantt chart."""
-    from spn.viz.diagram.schedule import align_schedules
-
     charts: dict[int, Drawing] = {}
     shown = [_choose_size(model, table) for model in models]
     for k, model in enumerate(shown):

@@ -5,8 +5,6 @@ that address too, so every request must contain a secret path. They can also lis
 all processes, so a browser is sent to that path by a file that only its owner can read.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import secrets

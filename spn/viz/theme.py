@@ -3,8 +3,6 @@
 Colour is never the only carrier of meaning.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Benchmark Markov chains built directly in breadth-first order, for timing the solvers alone."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from spn.core.arrays import Floats, Ints

@@ -1,7 +1,5 @@
 """Reader for the net.json format of the external test cases."""
 
-from __future__ import annotations
-
 import ast
 import json
 from fractions import Fraction

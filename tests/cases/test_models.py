@@ -1,7 +1,5 @@
 """Model files meet their own expectations when solved exactly. tests/verify simulates them."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from fractions import Fraction

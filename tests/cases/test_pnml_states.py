@@ -2,8 +2,6 @@
 unbounded ones recognised.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -7,8 +7,6 @@ normal distribution, Student's t taken into account: a false alarm has probabili
 and the seeds are fixed.
 """
 
-from __future__ import annotations
-
 import math
 from functools import cache
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Fixtures that run the command in-process on small models."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Exit codes, output streams and error hints of the command line."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -1,7 +1,5 @@
 """Verdicts on expectations: pass, fail or undecided."""
 
-from __future__ import annotations
-
 import json
 import math
 import os

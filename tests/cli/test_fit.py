@@ -1,7 +1,5 @@
 """Distributions from files on the command line."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Streams that are closed, outputs that cannot be written, and Ctrl-C."""
 
-from __future__ import annotations
-
 import functools
 import json
 import os

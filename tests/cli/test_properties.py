@@ -1,7 +1,5 @@
 """Sweeps, properties, `expect … where` and `--explain` on the command line."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Text output, JSON output and errors of ``spn states``."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """``spn structure`` and nets in PNML on the command line."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

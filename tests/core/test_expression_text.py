@@ -1,7 +1,5 @@
 """Expressions as text: what is written reads back as the same tree."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 
 import pytest

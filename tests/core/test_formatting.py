@@ -1,7 +1,5 @@
 """Digits and units."""
 
-from __future__ import annotations
-
 import math
 from fractions import Fraction
 

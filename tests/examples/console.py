@@ -4,8 +4,6 @@ A command gets its whole output, unless its block has a line with only an ellips
 each run of shown lines is replaced by the printed lines that resemble it most.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import re

@@ -16,8 +16,6 @@ project may be. One after ``<!-- ci: name -->`` is run whole by .ci/run, in a fr
 here the part that makes the environment is left out, and all of it where it runs these tests.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import re

@@ -4,8 +4,6 @@
 outputs are stored as plain text.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Any

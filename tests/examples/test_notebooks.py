@@ -1,7 +1,5 @@
 """The notebooks run and their stored outputs are current."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Histograms: closed forms, binning and invalid input."""
 
-from __future__ import annotations
-
 import json
 import math
 from pathlib import Path

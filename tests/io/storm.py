@@ -1,7 +1,5 @@
 """Helpers that check exported models with Storm, if stormpy is installed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any

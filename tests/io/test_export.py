@@ -1,7 +1,5 @@
 """Export of chains and nets, cross-checked with Storm if it is installed."""
 
-from __future__ import annotations
-
 import re
 import xml.etree.ElementTree as ET
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Import and export of GreatSPN projects."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

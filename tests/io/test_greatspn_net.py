@@ -1,7 +1,5 @@
 """Import of GreatSPN's legacy .net and .def files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Import of JMT Petri nets, checked against results published with JMT."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """Import of ORIS nets."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """Import of PNML dialects, including malformed files."""
 
-from __future__ import annotations
-
 import json
 import re
 from fractions import Fraction

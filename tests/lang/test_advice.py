@@ -1,7 +1,5 @@
 """Following the help of an error gives the model that the user meant."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -4,8 +4,6 @@ golden/components.txt holds the diagnostics for golden/components.spn. Regenerat
 -m tests.lang.test_components`` and review the diff.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

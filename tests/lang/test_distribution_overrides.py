@@ -1,7 +1,5 @@
 """Distributions of a file replaced by the caller, as text or as distributions."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Check the examples and the completeness of the language reference."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

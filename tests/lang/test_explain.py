@@ -4,8 +4,6 @@ The first ``spn`` block of an entry must produce the code, and the second must n
 ``spn`` name the analysis or method to run, followed by its ``name=value`` options.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

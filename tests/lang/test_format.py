@@ -1,7 +1,5 @@
 """The formatter preserves meaning and comments, and is idempotent."""
 
-from __future__ import annotations
-
 import dataclasses
 import inspect
 import random

@@ -1,7 +1,5 @@
 """The TextMate grammar and the Pygments lexer cover every keyword."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

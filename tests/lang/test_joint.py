@@ -1,7 +1,5 @@
 """Joint distributions in the language: tables, rows and columns, from text to net and back."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Elaboration of each language construct into a net and measures."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 
 import pytest

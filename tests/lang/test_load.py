@@ -1,7 +1,5 @@
 """Loading files and texts, with parameters, fits and broken files."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """A name means what its nearest declaration says, in components, imports, sweeps and overrides."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Random and shipped nets survive a round trip through model text."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 from pathlib import Path
 from typing import Any

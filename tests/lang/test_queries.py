@@ -1,7 +1,5 @@
 """Elaboration of transient measures, first passages, properties and sweeps."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Fuzzing: any text gives a model or a diagnostic, without a crash or hang."""
 
-from __future__ import annotations
-
 import math
 import random
 import string

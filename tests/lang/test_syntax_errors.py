@@ -3,8 +3,6 @@
 Regenerate the messages with ``python tests/lang/test_syntax_errors.py`` and review the diff.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

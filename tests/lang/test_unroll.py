@@ -1,7 +1,5 @@
 """The flat text of a model, and models without `fit`."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from fractions import Fraction
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Hypothesis strategies for syntax trees with every kind of node."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A check of exact results against structural bounds, independent of the residual."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 

@@ -5,8 +5,6 @@ A chain is given by a function from a state to its ``(rate, next state)`` pairs;
 by the test that writes it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable
 from fractions import Fraction
 

@@ -7,8 +7,6 @@ connections that send share the links by max-min fairness (progressive filling).
 one update at a time, in the order in which they came.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass, field
 

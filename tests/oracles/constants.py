@@ -1,7 +1,5 @@
 """Buzen's algorithm for single-class closed networks, in 50-digit arithmetic."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Context, Decimal, localcontext
 

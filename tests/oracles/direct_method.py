@@ -1,7 +1,5 @@
 """The direct method on the reference semantics, with the kernel's order of draws."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

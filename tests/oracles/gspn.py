@@ -5,8 +5,6 @@ Only :mod:`spn.core.net.semantics` is shared with the product: it is the definit
 exponential distributions of constant rate.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """Random closed nets in which tokens are taken and replaced within one instant."""
 
-from __future__ import annotations
-
 import random
 
 import spn

@@ -10,8 +10,6 @@ Lett. 87 (2003) 309; here all blocks are split at once by array arithmetic, O(m 
 in each of as many rounds as differences take to spread).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

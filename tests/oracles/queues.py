@@ -2,8 +2,6 @@
 shared with the product.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

@@ -2,8 +2,6 @@
 over time: nothing shared with the product but, in the latter, the distribution functions.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from itertools import pairwise

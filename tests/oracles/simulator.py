@@ -4,8 +4,6 @@ Every clock stores its remaining work, and every event decrements all clocks. Th
 queue, no virtual time and no tick: expiries closer than a tolerance are ties.
 """
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass
 

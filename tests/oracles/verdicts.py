@@ -5,8 +5,6 @@ of these tiny nets occurs within 15,000 firings, and a possible failure within 3
 That probability has no useful bound for arbitrary nets, so all seeds are fixed.
 """
 
-from __future__ import annotations
-
 import math
 import random
 

@@ -1,7 +1,5 @@
 """Markings excluded by token invariants are unreachable."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

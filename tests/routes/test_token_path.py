@@ -1,7 +1,5 @@
 """Token paths between two transitions."""
 
-from __future__ import annotations
-
 import pytest
 
 import spn

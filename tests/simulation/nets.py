@@ -1,7 +1,5 @@
 """Nets for the simulator's tests: short constructors, and random nets with every attribute."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 
 from hypothesis import strategies as st

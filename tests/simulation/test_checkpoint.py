@@ -1,7 +1,5 @@
 """A run resumed from a checkpoint is bit-identical to an uninterrupted run."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

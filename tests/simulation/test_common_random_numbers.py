@@ -1,7 +1,5 @@
 """Replications with common random numbers."""
 
-from __future__ import annotations
-
 import functools
 import math
 

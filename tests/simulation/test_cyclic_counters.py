@@ -1,7 +1,5 @@
 """Counters that are read only modulo a constant."""
 
-from __future__ import annotations
-
 import pytest
 
 import spn

@@ -1,7 +1,5 @@
 """Results do not depend on the executor, even if workers are lost."""
 
-from __future__ import annotations
-
 import json
 import math
 import multiprocessing

@@ -1,7 +1,5 @@
 """Recorded trajectories match the firing rule, the estimates and their exported files."""
 
-from __future__ import annotations
-
 import csv
 import json
 import math

@@ -3,8 +3,6 @@
 Statistical tests have fixed seeds and state their false-alarm probability.
 """
 
-from __future__ import annotations
-
 import math
 from fractions import Fraction
 from itertools import product

@@ -1,7 +1,5 @@
 """Selection of the simulation engine."""
 
-from __future__ import annotations
-
 import pytest
 
 import spn

@@ -1,7 +1,5 @@
 """Simulation of overlapping general clocks against closed forms and exact methods."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """Relative and absolute precision targets, for all or selected measures."""
 
-from __future__ import annotations
-
 import pytest
 
 from spn.core.errors import AnalysisError

@@ -1,7 +1,5 @@
 """Progress reports and estimates of the remaining time."""
 
-from __future__ import annotations
-
 import math
 import time
 

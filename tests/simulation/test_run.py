@@ -1,7 +1,5 @@
 """Complete runs: stopping, seeds, horizons, recurrent classes, interruption and errors."""
 
-from __future__ import annotations
-
 import json
 import math
 from typing import Any

@@ -1,7 +1,5 @@
 """Stopping rules for values near 0, unobserved events, undefined values and reducible nets."""
 
-from __future__ import annotations
-
 import math
 from pathlib import Path
 

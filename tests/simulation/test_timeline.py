@@ -3,8 +3,6 @@
 Statistical tests have fixed seeds and state their false-alarm probability.
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 from itertools import pairwise

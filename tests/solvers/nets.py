@@ -1,7 +1,5 @@
 """Shorthand constructors for test models."""
 
-from __future__ import annotations
-
 from spn.core.expr.nodes import Node, tokens
 from spn.core.measure import Average, Measure, Throughput
 from spn.core.model import Model

@@ -1,7 +1,5 @@
 """An attempt that cannot beat its alternative gives up early. Work is counted, not timed."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

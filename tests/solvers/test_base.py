@@ -1,7 +1,5 @@
 """Solver instances, typed failures, and the choice of an algorithm within a method."""
 
-from __future__ import annotations
-
 import pytest
 
 from spn.core.errors import AnalysisError, LimitExceededError, NotApplicableError

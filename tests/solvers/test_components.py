@@ -1,7 +1,5 @@
 """Decomposition of a net into independent parts."""
 
-from __future__ import annotations
-
 import pytest
 
 from spn.core.errors import SemanticsError

@@ -1,7 +1,5 @@
 """Places that only count do not prevent an exact solution. Values are from renewal theory."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """Every distribution of the language in a cycle and in a race, whose values are known."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

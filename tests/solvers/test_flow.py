@@ -1,7 +1,5 @@
 """Steady-state flow balance at every place of random bounded nets."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

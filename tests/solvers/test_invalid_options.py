@@ -1,7 +1,5 @@
 """Invalid options raise errors that name them, and undefined measures are NaN."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

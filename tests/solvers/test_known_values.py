@@ -1,7 +1,5 @@
 """Exact steady states against closed forms and small chains, each derived in full in its test."""
 
-from __future__ import annotations
-
 from fractions import Fraction as F
 
 import pytest

@@ -1,7 +1,5 @@
 """Degenerate, extreme and stiff inputs, and the state limit of the automatic method."""
 
-from __future__ import annotations
-
 import math
 from pathlib import Path
 

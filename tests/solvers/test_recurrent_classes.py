@@ -1,7 +1,5 @@
 """Recurrent classes that differ only in internal phases are merged."""
 
-from __future__ import annotations
-
 import pytest
 
 from spn.io.loading import parse

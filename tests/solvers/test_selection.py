@@ -1,7 +1,5 @@
 """Automatic method selection, applicability errors and result provenance."""
 
-from __future__ import annotations
-
 import json
 import math
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """No analysis that ignores the order of a shared queue may answer as if a coin toss were right."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

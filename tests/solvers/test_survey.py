@@ -1,7 +1,5 @@
 """The survey of applicable methods, and verification by a second method."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

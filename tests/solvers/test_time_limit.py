@@ -1,7 +1,5 @@
 """Time limits, tested with a clock that only the tests advance."""
 
-from __future__ import annotations
-
 import math
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """An exact method gets a tiny probability right to its displayed digits, or states its error."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Delays that are 0, very narrow or very long give the right value, whichever method is chosen."""
 
-from __future__ import annotations
-
 import pytest
 
 import spn

@@ -1,7 +1,5 @@
 """Verdicts on timed nets. The expected values are derived from the delays."""
 
-from __future__ import annotations
-
 import pytest
 
 import spn

@@ -1,7 +1,5 @@
 """The state space against an independent oracle over the rationals and the reference semantics."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from unittest.mock import patch
 

@@ -1,7 +1,5 @@
 """Errors for unbounded, oversized and ill-defined nets, without false positives."""
 
-from __future__ import annotations
-
 import re
 
 import numpy as np

@@ -2,8 +2,6 @@
 small random nets.
 """
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Witnesses of unboundedness replay in the reference semantics."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from unittest.mock import patch
 

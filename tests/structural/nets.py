@@ -1,7 +1,5 @@
 """Random small nets, and their reachable markings by brute force."""
 
-from __future__ import annotations
-
 from collections import deque
 
 from hypothesis import strategies as st

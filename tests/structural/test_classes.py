@@ -1,7 +1,5 @@
 """Classes, conflicts and liveness on textbook nets."""
 
-from __future__ import annotations
-
 import pytest
 
 from spn.core.expr.nodes import tokens

@@ -1,7 +1,5 @@
 """Warnings about nets that are well formed, and the bounds behind them."""
 
-from __future__ import annotations
-
 from collections import deque
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Bounds, certificates and siphons against all reachable markings."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import combinations
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """Structural proofs are sound and apply to huge or unbounded nets."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

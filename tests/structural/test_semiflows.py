@@ -1,7 +1,5 @@
 """Semiflows of textbook and random nets against enumeration of supports."""
 
-from __future__ import annotations
-
 import math
 from fractions import Fraction
 from itertools import combinations

@@ -1,7 +1,5 @@
 """Throughput bounds contain the exact values of shipped models and random nets."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

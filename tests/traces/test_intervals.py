@@ -1,7 +1,5 @@
 """Unions and differences of intervals against counting every unit of time."""
 
-from __future__ import annotations
-
 import numpy as np
 from hypothesis import given
 from hypothesis import strategies as st

@@ -3,8 +3,6 @@
 The expected mean and coefficient of variation are those of the times that were written.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from datetime import datetime, timedelta

@@ -1,7 +1,5 @@
 """Steps: compute, communication, exposed communication, update and bytes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

@@ -5,8 +5,6 @@ It takes an interpreter that has torch: this one, or the one that the environmen
 SPN_TORCH_PYTHON names.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import json
 import os

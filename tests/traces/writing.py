@@ -1,7 +1,5 @@
 """Small traces written for tests."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -5,8 +5,6 @@ data sets whose titles contain a word, every point. The tables are not part of t
 read from the folder ``$SPN_PUBLISHED_DATA``, by default ``../shared/data``.
 """
 
-from __future__ import annotations
-
 import csv
 import os
 import sys

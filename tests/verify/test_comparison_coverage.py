@@ -3,8 +3,6 @@
 Each bound on the number of correct seeds is binomial, with a false-alarm probability below 1e-3.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -2,8 +2,6 @@
 million firings against a closed form.
 """
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

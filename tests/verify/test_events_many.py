@@ -1,7 +1,5 @@
 """Long checks of the event queue on random nets with shared places and on a shared link."""
 
-from __future__ import annotations
-
 import math
 from fractions import Fraction
 

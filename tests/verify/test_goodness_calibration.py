@@ -1,7 +1,5 @@
 """Calibration of p-values, and phase-type fits against independent optimisers."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

@@ -8,8 +8,6 @@ references for two stations therefore start from the Pollaczek-Khinchine formula
 Only the difference from their sum is simulated, in which the long waits cancel.
 """
 
-from __future__ import annotations
-
 import math
 from functools import cache
 

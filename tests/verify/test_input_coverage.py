@@ -1,7 +1,5 @@
 """Coverage of the confidence intervals for input uncertainty."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

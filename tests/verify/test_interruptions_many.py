@@ -3,8 +3,6 @@
 The comparisons with simulations have a false-alarm probability below 1e-3 in all.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from spn.solvers.auto.methods import METHODS

@@ -4,8 +4,6 @@ The number of covering intervals is binomial. Its bounds give a false-alarm prob
 per case for any number of seeds; raise SEEDS for a sharper check.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass, replace
 

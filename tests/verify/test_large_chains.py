@@ -4,8 +4,6 @@ Reference values: Kanban by two public solvers that agree to 9 digits, the close
 40-digit convolution.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from spn.core.measure import FiringRate

@@ -1,7 +1,5 @@
 """State spaces of millions of markings: the published numbers, the rates by their sums, the memory."""
 
-from __future__ import annotations
-
 from math import comb
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Many random replicated models, whole and broken, lumped and not."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.structural.replicas.random_models import text

@@ -5,8 +5,6 @@ way, and must agree.
 0.3 %.
 """
 
-from __future__ import annotations
-
 import pytest
 
 import spn

@@ -3,8 +3,6 @@
 Intervals are at 4 standard errors, so the false-alarm probability is 6.4e-5 per value.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from fractions import Fraction

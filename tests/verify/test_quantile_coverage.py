@@ -7,8 +7,6 @@ batches of the queue to be independent (with a tenth of the firings they are not
 of its mean and of its quantiles alike miss too often; such a run is marked as not converged).
 """
 
-from __future__ import annotations
-
 import math
 
 import pytest

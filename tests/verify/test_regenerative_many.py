@@ -1,7 +1,5 @@
 """The MRP solver on many random nets and on one large queue."""
 
-from __future__ import annotations
-
 import pytest
 
 from spn.core.distributions.families import Erlang, Gamma

@@ -2,8 +2,6 @@
 that is possible and by simulation.
 """
 
-from __future__ import annotations
-
 from spn.cli.main import main
 from tests.models.shipped import FOLDER
 

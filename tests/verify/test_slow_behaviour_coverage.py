@@ -4,8 +4,6 @@ Run ``python -m tests.verify.test_slow_behaviour_coverage 1000 [CASE...]`` to pr
 over 1,000 seeds.
 """
 
-from __future__ import annotations
-
 import math
 import sys
 from dataclasses import replace

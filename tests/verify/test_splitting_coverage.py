@@ -5,8 +5,6 @@ Nominal 95 % intervals; of ``RUNS`` the number that cover is at least ``LEAST``,
 truly covers with 0.93 misses with probability below 1e-3 (binomial).
 """
 
-from __future__ import annotations
-
 import pytest
 from scipy.stats import binom
 

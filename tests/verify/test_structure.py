@@ -1,7 +1,5 @@
 """Longer checks of the structure: many random nets, and the large nets of the public bank."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -2,8 +2,6 @@
 run.
 """
 
-from __future__ import annotations
-
 import tracemalloc
 from pathlib import Path
 

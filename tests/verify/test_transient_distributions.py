@@ -1,7 +1,5 @@
 """Transient analysis of alternating renewal processes against the renewal equation."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 
 import pytest

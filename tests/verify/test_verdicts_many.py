@@ -1,7 +1,5 @@
 """Verdicts against simulation on many random timed nets."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.oracles.verdicts import cross_check, random_interrupted_net

@@ -1,7 +1,5 @@
 """In a rendered figure, no legend covers anything, and no two of its entries look alike."""
 
-from __future__ import annotations
-
 import re
 from itertools import combinations
 

@@ -1,7 +1,5 @@
 """TikZ and Mermaid output is complete and escapes special characters."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Charts contain the values of their results."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from itertools import pairwise

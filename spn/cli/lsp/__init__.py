@@ -1,7 +1,5 @@
 """``spn lsp``: the language server, for editors."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """Error-tolerant analysis of a document that is being edited."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from spn.cli.lsp.names import Names, names_of

@@ -1,7 +1,5 @@
 """Quick fixes that write the answer to a question into the document."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

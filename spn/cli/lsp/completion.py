@@ -1,7 +1,5 @@
 """Code completion. It uses only the tokens before the cursor, so the statement need not parse."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from spn.cli.lsp import help
@@ -14,6 +12,7 @@ from spn.lang.joint import TABLE
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import AFTER_ARCS, FATES, RESERVED, quote_identifier
 from spn.lang.syntax.scan import Tok, begins_statement, depth_after, tokens
+lazy from spn.core.distributions.families import FAMILIES
 
 TRANSITIONS = ("timed", "immediate", "join")
 
@@ -234,8 +233,6 @@ def _inside_call(cursor: _Cursor, function: str) -> list[Proposal] | None:
 
 
 def _parameters_of(distribution: str) -> list[Proposal]:
-    from spn.core.distributions.families import FAMILIES
-
     forms = FAMILIES[distribution].forms if distribution in FAMILIES else ()
     named = dict.fromkeys(p.name for form in forms for p in form.parameters if not p.positional)
     return [Proposal(f"{name} = ", "parameter", f"of {distribution}") for name in named]

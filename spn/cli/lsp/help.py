@@ -1,7 +1,5 @@
 """One-line descriptions of the keywords, functions and units, for hover and completion."""
 
-from __future__ import annotations
-
 from spn.core.distributions.families import FAMILIES
 from spn.core.expr.units import UNITS
 from spn.lang.source.write import decimal

@@ -1,7 +1,5 @@
 """Hover text for symbols, units and keywords."""
 
-from __future__ import annotations
-
 import re
 
 from spn.cli.lsp import help

@@ -4,8 +4,6 @@ Names follow the scoping rules of the language, but nothing is evaluated. Errors
 names are ignored, and all elements of an array are one symbol.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Document outline: the tree of declarations."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from spn.cli.lsp.names import Names

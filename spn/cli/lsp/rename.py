@@ -1,7 +1,5 @@
 """Renaming of symbols, with a check that all references still resolve as before."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from spn.cli.lsp.analysis import Analysis, analyse

@@ -3,8 +3,6 @@
 Diagnostics are computed in a thread once typing pauses. Other requests analyse the current text.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """Conversion between character offsets and LSP positions (zero-based, in UTF-16 units)."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 
 from spn.core.immutable import immutable

@@ -13,8 +13,6 @@ The page itself is ``templates/watch.html``, ``watch.js`` and ``watch.css`` in :
 ``spn play`` opens the same page, with the token game started.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable
 from contextlib import nullcontext, suppress
@@ -34,6 +32,9 @@ from spn.core.formatting import join_names
 from spn.io.loading import overridable_names
 from spn.io.sources import split_net_name
 from spn.viz.server import PageServer
+lazy from spn.cli.watch.session import Session
+lazy from spn.cli.watch.workers import start_fork_server
+lazy from spn.viz.html import render_page
 
 PAGE_SEED = 1  # A fixed seed gives the same page each time.
 
@@ -59,14 +60,9 @@ class PageCommand(Command):
 
         `view` is what the page shows at first, as for ``Session.change_view``.
         """
-        from spn.cli.watch.workers import start_fork_server
-
         paths = {argument: _find_file(argument) for argument in files}
         _check_names(settings, paths.values())
         start_fork_server()  # It warms up while this process imports the rest.
-
-        from spn.cli.watch.session import Session
-        from spn.viz.html import render_page
 
         page = render_page(
             "watch.html", ["page", "tokengame/page/game", "watch"], files=list(paths)

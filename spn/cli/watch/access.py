@@ -5,8 +5,6 @@ value is therefore confined to the folder of its model, and to the files that th
 The model's text and the command line are the user's own, and may name any path.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

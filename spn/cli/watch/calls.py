@@ -1,7 +1,5 @@
 """What all panels need to call an analysis: its model and options, and the equivalent command."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import lru_cache
 from typing import Any

@@ -1,7 +1,5 @@
 """The controls with which the live page sets the parameters of a model."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """The contents of the live page. Each panel calls what its command would call, with equal options."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Mapping, Sequence

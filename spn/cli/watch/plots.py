@@ -1,7 +1,5 @@
 """The panels of the live page that plot a measure or compare the models."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 

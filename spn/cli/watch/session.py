@@ -6,8 +6,6 @@ first of its tasks that has no result, and gives up as soon as another task come
 whose task has no result keeps its earlier content, marked as out of date.
 """
 
-from __future__ import annotations
-
 import base64
 import threading
 from collections.abc import Callable, Iterator, Mapping

@@ -1,22 +1,18 @@
 """The messages between the server of the live page and its worker processes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from spn.core.files import FileVersion
 from spn.core.immutable import immutable
-
-if TYPE_CHECKING:
-    from spn.cli.watch.controls import Control
-    from spn.core.result import Estimate
-    from spn.viz.diagram.draw import Drawing
-    from spn.viz.document import Block
-    from spn.viz.plot import Plot
-    from spn.viz.tokengame.games import Games
+lazy from spn.cli.watch.controls import Control
+lazy from spn.core.result import Estimate
+lazy from spn.viz.diagram.draw import Drawing
+lazy from spn.viz.document import Block
+lazy from spn.viz.plot import Plot
+lazy from spn.viz.tokengame.games import Games
 
 
 @immutable()

@@ -7,8 +7,6 @@ has imported everything; elsewhere it needs about two seconds to get ready. A pr
 finished its task is used again, which keeps its parsed files and fitted traces.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys
@@ -19,6 +17,7 @@ from dataclasses import replace
 from functools import partial
 from importlib import import_module
 from multiprocessing.connection import Connection
+lazy from multiprocessing import forkserver
 
 from typer import BadParameter
 
@@ -27,6 +26,7 @@ from spn.cli.watch.tasks import Panel, Report, Task
 from spn.core.errors import SpnError
 from spn.core.processes import WorkerProcess, can_fork, isolate_interpreters
 from spn.io.sources import track_files
+lazy from spn.viz.html import render_blocks
 
 WARM_UP = "spn.cli.watch.warm_up"
 CANCEL_INTERVAL = 0.02  # seconds between two checks whether a task is still wanted
@@ -38,8 +38,6 @@ CRASH = "error: the computation ended abruptly, possibly for lack of memory"
 def start_fork_server() -> None:
     """Start the process from which workers are forked, if this system forks them."""
     if can_fork():
-        from multiprocessing import forkserver
-
         forkserver.set_forkserver_preload([WARM_UP])
         with isolate_interpreters():
             forkserver.ensure_running()
@@ -114,7 +112,6 @@ class Worker:
 
 def _serve(connection: Connection) -> None:
     """Answer tasks until the server has ended."""
-    from spn.viz.html import render_blocks
 
     def send(task: Task, panel: Panel) -> None:
         html = render_blocks(panel.blocks, f"{task.slot}-")

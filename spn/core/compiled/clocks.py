@@ -1,7 +1,5 @@
 """Sampling tables, the common tick of discrete delays, and speed groups."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence, Set
 from contextlib import suppress

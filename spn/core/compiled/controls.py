@@ -1,7 +1,5 @@
 """The control variates that a simulation accumulates; see :mod:`spn.simulation.estimators.controls`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The places that a transition reads and changes."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """A net prepared for simulation and exploration."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import cached_property

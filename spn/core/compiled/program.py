@@ -8,8 +8,6 @@ one division gives the correctly rounded value of the exact result. Before a com
 divisions by token counts are merged in the same way.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """Construction of a net's tables in linear time. ``spn/kernels/tables.pxd`` defines the fields."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence

@@ -5,8 +5,6 @@ one from :mod:`spn.core.distributions.convolution`. Both are sampled from a hist
 costs the same for any number of terms.
 """
 
-from __future__ import annotations
-
 import math
 from abc import abstractmethod
 from dataclasses import replace

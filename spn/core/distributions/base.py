@@ -5,23 +5,19 @@ transfer sizes. Marking dependence is expressed by the transition's ``speed`` an
 family has its own module and is registered in :mod:`spn.core.distributions.families`.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Hashable, Sequence
 from dataclasses import field
 from datetime import timedelta
 from fractions import Fraction
-from typing import TYPE_CHECKING, Any, ClassVar, Protocol
+from typing import Any, ClassVar, Protocol
 
 import numpy as np
 
 from spn.core.arrays import Floats
 from spn.core.distributions.random import Source
 from spn.core.immutable import immutable
-
-if TYPE_CHECKING:
-    from spn.core.expr.nodes import Exact
+lazy from spn.core.expr.nodes import Exact
 
 # See the methods of `Distribution` that return these.
 type Atoms = tuple[tuple[Exact, float], ...]

@@ -1,10 +1,9 @@
 """The beta distribution on an interval."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 import numpy as np
+lazy from scipy.special import betainc, betaincinv
 
 from spn.core.arrays import Floats
 from spn.core.distributions.base import ZERO, Distribution, Encoding, Style, to_floats
@@ -63,20 +62,14 @@ class Beta(Distribution):
         return (self.high - self.low) ** 2 * self.alpha * self.beta / (total * total * (total + 1))
 
     def cdf(self, x: Floats | float) -> Floats:
-        from scipy.special import betainc
-
         inside = np.clip((to_floats(x) - self.low) / (self.high - self.low), 0.0, 1.0)
         return np.asarray(betainc(self.alpha, self.beta, inside))
 
     def survival(self, x: Floats | float) -> Floats:
-        from scipy.special import betainc
-
         above = np.clip((self.high - to_floats(x)) / (self.high - self.low), 0.0, 1.0)
         return np.asarray(betainc(self.beta, self.alpha, above))
 
     def quantile(self, p: Floats | float) -> Floats:
-        from scipy.special import betaincinv
-
         return np.asarray(self.low + (self.high - self.low) * betaincinv(self.alpha, self.beta, p))
 
     def draw(self, rng: Source) -> float:

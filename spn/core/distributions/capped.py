@@ -3,8 +3,6 @@
 It is a mixture of the values below the cap and an atom at the cap, which can tie with other delays.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from functools import cached_property, lru_cache

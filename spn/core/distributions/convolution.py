@@ -6,8 +6,6 @@ distribution of a sum up to t depends only on its terms up to t, so the grid is 
 shorter ranges, each of which supplies the upper part of its result.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from fractions import Fraction

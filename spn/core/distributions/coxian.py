@@ -1,7 +1,5 @@
 """The Coxian distribution."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from spn.core.distributions.base import Encoding, PhaseType, Style, phases_in_series

@@ -1,7 +1,5 @@
 """The empirical distribution: values with weights."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_right
 from collections.abc import Sequence

@@ -1,10 +1,9 @@
 """The Erlang distribution."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 import numpy as np
+lazy from scipy.special import gammainc, gammaincc, gammaincinv
 
 from spn.core.arrays import Floats
 from spn.core.distributions.base import (
@@ -52,18 +51,12 @@ class Erlang(Distribution):
         return self.k / self.rate / self.rate
 
     def cdf(self, x: Floats | float) -> Floats:
-        from scipy.special import gammainc
-
         return np.asarray(gammainc(self.k, clip_times(x) * self.rate))
 
     def survival(self, x: Floats | float) -> Floats:
-        from scipy.special import gammaincc
-
         return np.asarray(gammaincc(self.k, clip_times(x) * self.rate))
 
     def quantile(self, p: Floats | float) -> Floats:
-        from scipy.special import gammaincinv
-
         return np.asarray(gammaincinv(self.k, p) / self.rate)
 
     def draw(self, rng: Source) -> float:

@@ -1,7 +1,5 @@
 """The exponential distribution."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Construction of distributions by the names used in the model language."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 from datetime import timedelta

@@ -5,8 +5,6 @@
 :class:`Scaled`. All constructors raise ValueError for invalid parameters.
 """
 
-from __future__ import annotations
-
 from spn.core.distributions import (
     beta,
     coxian,

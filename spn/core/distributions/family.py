@@ -4,8 +4,6 @@ A :class:`Family` has one or more forms, and the argument names select one. Name
 and values in the distribution's constructor. Both raise ValueError with a message for the user.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Mapping, Sequence

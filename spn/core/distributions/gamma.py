@@ -1,10 +1,9 @@
 """The gamma distribution."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 import numpy as np
+lazy from scipy.special import gammainc, gammaincc, gammaincinv
 
 from spn.core.arrays import Floats
 from spn.core.distributions.base import Distribution, Encoding, PhaseType, Style, clip_times
@@ -44,18 +43,12 @@ class Gamma(Distribution):
         return self.shape * self.scale * self.scale
 
     def cdf(self, x: Floats | float) -> Floats:
-        from scipy.special import gammainc
-
         return np.asarray(gammainc(self.shape, clip_times(x) / self.scale))
 
     def survival(self, x: Floats | float) -> Floats:
-        from scipy.special import gammaincc
-
         return np.asarray(gammaincc(self.shape, clip_times(x) / self.scale))
 
     def quantile(self, p: Floats | float) -> Floats:
-        from scipy.special import gammaincinv
-
         return np.asarray(gammaincinv(self.shape, p) * self.scale)
 
     def draw(self, rng: Source) -> float:

@@ -1,7 +1,5 @@
 """Piecewise linear distribution functions, fitted adaptively to other distributions."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from functools import cached_property
 from typing import ClassVar

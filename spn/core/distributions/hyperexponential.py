@@ -1,7 +1,5 @@
 """The hyperexponential distribution: a mixture of exponentials."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import field

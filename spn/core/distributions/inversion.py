@@ -1,7 +1,5 @@
 """Quantiles from distribution functions."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from spn.core.arrays import ArrayFunction, Floats

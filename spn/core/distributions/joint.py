@@ -11,8 +11,6 @@ describe the marginal distribution only. A :class:`SharedDraw` follows the same 
 one sample from any distribution.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field, replace

@@ -4,8 +4,6 @@ The result is a single mixture of *leaves* ``shift + scale * X``, where X is not
 constant, the shift and scale are folded into its exact value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from fractions import Fraction
 

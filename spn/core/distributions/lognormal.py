@@ -1,12 +1,11 @@
 """The lognormal distribution."""
 
-from __future__ import annotations
-
 import math
 from statistics import NormalDist
 from typing import ClassVar
 
 import numpy as np
+lazy from scipy.special import ndtri
 
 from spn.core.arrays import Floats
 from spn.core.distributions.base import Distribution, Encoding, Style, clip_times
@@ -93,8 +92,6 @@ def _normal_cdf(z: Floats) -> Floats:
 
 def _normal_quantile(p: Floats | float) -> Floats:
     if np.size(p) > 100:
-        from scipy.special import ndtri
-
         return np.asarray(ndtri(p))
     inverse = NormalDist().inv_cdf
     ends = {0: -math.inf, 1: math.inf}

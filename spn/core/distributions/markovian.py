@@ -1,12 +1,12 @@
 """Distribution functions, moments and sampling tables of phase-type distributions."""
 
-from __future__ import annotations
-
 import math
 from abc import abstractmethod
 from functools import lru_cache
 
 import numpy as np
+lazy from scipy.linalg import expm
+lazy from scipy.special import gammaln
 
 from spn.core import budget
 from spn.core.arrays import Floats, sum_tails
@@ -76,8 +76,6 @@ def _table(chain: PhaseType, x: Floats) -> tuple[Floats, float]:
 
 def _uniformise(chain: PhaseType, x: Floats) -> Floats:
     """Return the distribution function and the survival function, one per row."""
-    from scipy.special import gammaln
-
     absorption, left = _table(chain, x)
     # The probabilities of being absorbed and not absorbed after k jumps.
     outcomes = np.array([np.append(0.0, np.cumsum(absorption[:-1])), sum_tails(absorption) + left])
@@ -102,8 +100,6 @@ def _uniformise(chain: PhaseType, x: Floats) -> Floats:
 
 @lru_cache(maxsize=256)
 def _transition_matrix(chain: PhaseType, seconds: float) -> Floats:
-    from scipy.linalg import expm
-
     return np.maximum(expm(np.array(chain.generator) * seconds), 0.0)
 
 

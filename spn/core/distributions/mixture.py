@@ -1,7 +1,5 @@
 """Mixtures of distributions."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import field
 from typing import ClassVar

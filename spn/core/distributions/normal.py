@@ -1,12 +1,11 @@
 """The normal distribution truncated at 0."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import field
 from typing import ClassVar
 
 import numpy as np
+lazy from scipy.special import ndtr, ndtri
 
 from spn.core.arrays import Floats
 from spn.core.distributions.base import Distribution, Encoding, Style, to_floats
@@ -70,23 +69,17 @@ class TruncatedNormal(Distribution):
         return self.sigma**2 * (1 - h * (h + self.mu / self.sigma))
 
     def cdf(self, x: Floats | float) -> Floats:
-        from scipy.special import ndtr
-
         below = ndtr(-self.mu / self.sigma)
         inside = (ndtr((to_floats(x) - self.mu) / self.sigma) - below) / (1 - below)
         return np.asarray(np.clip(inside, 0.0, 1.0))
 
     def survival(self, x: Floats | float) -> Floats:
-        from scipy.special import ndtr
-
         return np.minimum(
             ndtr((self.mu - to_floats(x)) / self.sigma) / ndtr(self.mu / self.sigma),
             1.0,
         )
 
     def quantile(self, p: Floats | float) -> Floats:
-        from scipy.special import ndtr, ndtri
-
         # from above, so that the far tail keeps its digits
         above = (1 - np.asarray(p, dtype=float)) * ndtr(self.mu / self.sigma)
         return np.asarray(np.maximum(self.mu - self.sigma * ndtri(above), 0.0))

@@ -8,8 +8,6 @@ range ends, where a power-law tail is assumed. Using survival functions S keeps 
 accurate when there are many variables.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """The Pareto distribution."""
 
-from __future__ import annotations
-
 import math
 from typing import ClassVar
 

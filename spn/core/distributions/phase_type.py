@@ -1,7 +1,5 @@
 """General phase-type distributions."""
 
-from __future__ import annotations
-
 from dataclasses import field
 from typing import ClassVar
 

@@ -4,8 +4,6 @@ A slow training step is not equally slow in all layers: a stall of the input fal
 :class:`Phases` keeps this by dividing each draw like a recorded step that was about as slow.
 """
 
-from __future__ import annotations
-
 from fractions import Fraction
 from functools import cached_property, lru_cache
 from typing import ClassVar

@@ -9,8 +9,6 @@ and W. W. Tsang (ACM Trans. Math. Softw. 26(3), 2000). :mod:`spn.kernels.samplin
 the same, compiled.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Protocol
 

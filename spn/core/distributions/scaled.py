@@ -1,7 +1,5 @@
 """A distribution times a constant."""
 
-from __future__ import annotations
-
 from dataclasses import field
 from typing import ClassVar
 

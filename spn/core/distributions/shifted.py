@@ -1,7 +1,5 @@
 """A distribution with a constant added."""
 
-from __future__ import annotations
-
 from dataclasses import field
 from typing import ClassVar
 

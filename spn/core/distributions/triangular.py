@@ -1,7 +1,5 @@
 """The triangular distribution."""
 
-from __future__ import annotations
-
 import math
 from typing import ClassVar
 

@@ -1,7 +1,5 @@
 """The uniform distribution."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 import numpy as np

@@ -4,8 +4,6 @@ The deficit of a comparison is the amount by which it fails. Deficits add for ``
 smaller one counts for ``or``.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from spn.core.expr.evaluate import fold

@@ -1,7 +1,5 @@
 """Physical dimensions: products of powers of time (seconds) and data (bytes)."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 
 from spn.core.immutable import immutable

@@ -1,7 +1,5 @@
 """Evaluates an expression for many values at once, in floating point."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from functools import reduce
 from typing import Any

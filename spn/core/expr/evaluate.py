@@ -4,8 +4,6 @@ Rational arithmetic is exact, so 3 * 0.1 s equals 0.3 s. Roots, logarithms and e
 floats. Operations such as division by zero raise :class:`UndefinedError`.
 """
 
-from __future__ import annotations
-
 import math
 import operator
 from collections.abc import Callable, Mapping, Sequence

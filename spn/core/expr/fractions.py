@@ -4,8 +4,6 @@ In double precision, ``1 - #a / #b >= 0.2`` is false for a = 8 and b = 10. A sin
 integers is correctly rounded, so it has the sign and the integer part of the exact value.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 
 from spn.core.expr.nodes import (

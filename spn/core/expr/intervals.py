@@ -1,7 +1,5 @@
 """Interval arithmetic: limits on an expression, given limits on the token counts."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import reduce
 

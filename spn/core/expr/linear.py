@@ -1,7 +1,5 @@
 """Expressions that are linear in the marking, with exact coefficients."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Tokens, Unary, UnaryOp

@@ -5,8 +5,6 @@ The operators ``+ - * / < <= > >= & | ~`` build larger trees, as in ``tokens("q"
 is 0. Constants are stored as fractions where possible.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator
 from dataclasses import field, replace

@@ -1,7 +1,5 @@
 """Expressions in which parameters are symbols, and their expansion into polynomials."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from fractions import Fraction

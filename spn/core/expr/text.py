@@ -4,8 +4,6 @@ Constants are in base units. Negative constants and fractions such as 1/3 parse 
 which preserves the value but not the tree.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from fractions import Fraction

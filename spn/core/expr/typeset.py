@@ -1,7 +1,5 @@
 """Table cells and sentences whose formulas LaTeX sets as mathematics."""
 
-from __future__ import annotations
-
 import re
 
 from spn.core.expr.nodes import Atom, Binary, BinaryOp, Node, Tokens, rebuild_expression

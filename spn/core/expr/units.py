@@ -1,7 +1,5 @@
 """The names and sizes of units."""
 
-from __future__ import annotations
-
 import re
 from fractions import Fraction
 

@@ -1,7 +1,5 @@
 """Absorbing nets for first-passage analysis."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 

@@ -4,8 +4,6 @@ Model files and :class:`NetBuilder` first create one transition for each stateme
 ``a or b`` then becomes one arm for each place, and one with ``clock of t`` gets the delay of ``t``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Partial exploration, for checks that need only a sample of the reachable markings."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator, Sequence
 

@@ -1,7 +1,5 @@
 """Construction of nets in Python."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 from fractions import Fraction

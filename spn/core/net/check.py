@@ -1,7 +1,5 @@
 """Static validation of the names, counts and constants of a net."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator

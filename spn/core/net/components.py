@@ -1,7 +1,5 @@
 """Decomposition of a net into stochastically independent subnets."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 

@@ -4,8 +4,6 @@ These are used for rewards and distance functions, and are tested against
 :mod:`spn.core.net.semantics`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from spn.core.expr.evaluate import fold

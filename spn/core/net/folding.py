@@ -18,8 +18,6 @@ which form it needs::
 :func:`spn.core.model.get_folded` returns the folded form of a whole model, with its measures.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field, fields, replace

@@ -9,8 +9,6 @@ restarted within an instant gets an extra place, which holds 2 tokens just after
 any later timed firing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 

@@ -6,8 +6,6 @@ every method adjusts the clocks anyway. Only if an immediate transition can refi
 method look at vanishing markings too. This module finds these few places from the arcs alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from spn.core.expr.nodes import Node, Tokens, call, constant

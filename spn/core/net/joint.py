@@ -1,7 +1,5 @@
 """The joint distributions used by a net; see :mod:`spn.core.distributions.joint`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from spn.core.distributions.joint import Column, columns_of

@@ -4,8 +4,6 @@ An element of an array has a name such as ``worker[3].idle``. The arm of ``hang_
 that takes from ``menu`` is ``hang_up@menu``. Messages name the statement instead of its arms.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

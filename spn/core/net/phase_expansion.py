@@ -26,8 +26,6 @@ Ajmone Marsan, Balbo, Bobbio, Chiola, Conte and Cumani, IEEE Trans. Softw. Eng. 
 the memory policies.
 """
 
-from __future__ import annotations
-
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -5,8 +5,6 @@ first may fire; see docs/theory/semantics.md. A marking does not say which token
 rule needs a simulation. It is applied only to nets in which it can change the course of a run.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from itertools import chain

@@ -8,8 +8,6 @@ condition is false. The order is guard, inputs, tests, inhibitors and output cap
 stops at the first condition that fails.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """Tagged-token construction for the delay between two transitions."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from spn.core.expr.nodes import ONE, Binary, BinaryOp, Node, call, equal, places_of, tokens

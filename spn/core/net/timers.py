@@ -6,8 +6,6 @@ on* its clock and its position in the line. docs/theory/semantics.md has the rul
 :mod:`spn.core.net.arms` creates and checks the arms that a model declares.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

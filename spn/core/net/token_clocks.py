@@ -5,8 +5,6 @@ clocks belongs to one token of that place; see docs/theory/semantics.md. :mod:`.
 clocks that follow their tokens to other places, or wait for a server.
 """
 
-from __future__ import annotations
-
 from spn.core.expr.nodes import ONE, Tokens, constant, places_of
 from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable

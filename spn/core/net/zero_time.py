@@ -1,7 +1,5 @@
 """The error for a loop of firings that never lets time pass."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

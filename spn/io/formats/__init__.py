@@ -1,7 +1,5 @@
 """Model import and export, with registries of the readable and writable formats."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from importlib import import_module

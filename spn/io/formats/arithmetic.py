@@ -3,8 +3,6 @@
 The caller supplies the names in scope. Input is never evaluated as Python code.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import field, replace

@@ -8,8 +8,6 @@ References: the PRISM manual, "Explicit Model Files" and "Explicit Model Import"
 Market exchange formats; the DRN format in Storm's documentation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import numpy as np

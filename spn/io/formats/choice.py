@@ -1,7 +1,5 @@
 """What to import from a file of another tool."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import field
 

@@ -1,7 +1,5 @@
 """Colour classes and coloured expressions of GreatSPN's symmetric nets."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator, Mapping, Sequence

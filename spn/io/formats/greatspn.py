@@ -11,8 +11,6 @@ General transitions default to one server and support ``I[d]`` (constant), ``Uni
 Other distributions and fluid nets are rejected. Coloured nets are unfolded.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Iterator, Mapping

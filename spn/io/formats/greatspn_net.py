@@ -8,8 +8,6 @@ is deterministic and all others are immediate. Coloured nets are rejected.
 The semantics follow the GreatSPN editor (https://github.com/greatspn/SOURCES).
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator

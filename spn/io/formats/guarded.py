@@ -3,8 +3,6 @@
 Variable bounds are determined by exploring the reachable markings.
 """
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """State and checks that the importers share."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Iterable, Mapping

@@ -10,8 +10,6 @@ C. E. Budde, C. Dehnert, E. M. Hahn, A. Hartmanns, S. Junges, A. Turrini, JANI: 
 and Tool Interaction, TACAS 2017, https://doi.org/10.1007/978-3-662-54580-5_9; jani-spec.org.
 """
 
-from __future__ import annotations
-
 import json
 import operator
 from collections.abc import Iterator, Mapping

@@ -5,8 +5,6 @@ unfolded into ``place.class``. Sinks and sources that feed a single place are su
 and other stations are rejected. Distributions follow the manual at https://jmt.sourceforge.net.
 """
 
-from __future__ import annotations
-
 import math
 import operator
 from collections.abc import Callable, Iterator, Mapping

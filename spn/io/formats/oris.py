@@ -12,8 +12,6 @@ M. Paolieri, M. Biagi, L. Carnevali, E. Vicario, The ORIS Tool: Quantitative Eva
 Non-Markovian Systems, IEEE Trans. Softw. Eng. 47, 2021, https://doi.org/10.1109/TSE.2019.2917202.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """Shared export helpers for arcs, identifiers and diagnostics."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterable, Mapping, Sequence

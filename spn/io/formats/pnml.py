@@ -10,8 +10,6 @@ Unnamed nodes use their ID, and duplicate names get it as a suffix: ``buffer (p2
 differs from the name is kept in ``doc``.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections import Counter

@@ -6,8 +6,6 @@ become self-loops. A capacity becomes a complementary place, because PM4Py ignor
 inhibitor arc. A net with inhibitor arcs has the type ``inhibitorptnet``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from xml.sax.saxutils import escape, quoteattr
 

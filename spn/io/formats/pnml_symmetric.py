@@ -4,8 +4,6 @@ A colour is a tuple with one entry per class of its sort, so the plain token is 
 evaluates to a multiset. See ISO/IEC 15909-2 for the sorts and operators.
 """
 
-from __future__ import annotations
-
 import math
 import operator
 from collections import Counter, defaultdict

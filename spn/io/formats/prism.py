@@ -5,8 +5,6 @@ Rates are fractions or, if those do not fit 32 bits, decimals. Averages and thro
 in the PRISM manual.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from fractions import Fraction
 

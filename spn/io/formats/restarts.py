@@ -5,8 +5,6 @@ inhibitor arcs and guards there. ORIS tests all conditions even between the remo
 of tokens, so that a self-loop interrupts a clock too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

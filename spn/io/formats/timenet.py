@@ -8,8 +8,6 @@ References
 A. Zimmermann, M. Knoke, TimeNET 4.0 User Manual, TU Berlin, Technical Report 2007-13.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from typing import Any

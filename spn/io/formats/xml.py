@@ -3,8 +3,6 @@
 Size and depth are limited. Document types, entities and external references are rejected.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field

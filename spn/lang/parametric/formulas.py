@@ -4,8 +4,6 @@ Unlike :mod:`spn.lang.parametric.symbolic`, this keeps the delays, and covers on
 has at the given values. A formula is found on demand, by following names to their definitions.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Sequence
 from dataclasses import replace

@@ -4,8 +4,6 @@ Each statement is read once. ``for j in 1..n - 1 { join t[j + 1] : p[j] -> }`` b
 ``p[j]`` to ``t[j + 1]``, with the condition 1 <= j <= n - 1. Every arc must move a single token.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence

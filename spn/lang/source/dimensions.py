@@ -5,8 +5,6 @@ dimension of the whole measure. Dimensional analysis recovers the rest: the meas
 second and a throughput is per second, so the constant must be in bytes.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from fractions import Fraction
 

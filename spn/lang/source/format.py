@@ -6,8 +6,6 @@ endings become LF. A one-line block with a single statement stays on one line. C
 position relative to the code.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import pairwise

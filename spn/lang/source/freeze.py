@@ -1,7 +1,5 @@
 """Replacement of fitted distributions with literals."""
 
-from __future__ import annotations
-
 import textwrap
 from dataclasses import fields
 

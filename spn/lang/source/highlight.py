@@ -1,7 +1,5 @@
 """Pygments lexer for the model language."""
 
-from __future__ import annotations
-
 from typing import Any, ClassVar
 
 from pygments.lexer import RegexLexer, bygroups, words

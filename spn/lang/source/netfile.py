@@ -4,8 +4,6 @@ A *flat* model has no parameters, components, arrays or loops. It is written fro
 so its values are in seconds and bytes, and fitted distributions and samples are written out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from fractions import Fraction

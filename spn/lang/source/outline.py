@@ -6,8 +6,6 @@ is evaluated for up to `MAX_COPIES` of its copies, taken from both ends of each 
 therefore does not grow with the size of the net.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import field, replace

@@ -4,8 +4,6 @@ A single pass classifies each token by its neighbours, its region of the stateme
 depth.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 

@@ -4,8 +4,6 @@ The text parses back to the same tree, except that substituted values become lit
 gain backquotes. :mod:`spn.lang.source.format` handles the layout.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """Abstract syntax tree of a model file, with source spans and unresolved names."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import field, replace
 from fractions import Fraction

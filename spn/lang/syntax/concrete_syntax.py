@@ -4,8 +4,6 @@ Statement boundaries come from the parser, since ``if`` can start a statement or
 Tokens come from the source, so numbers, parentheses and comments keep their spelling.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, is_dataclass

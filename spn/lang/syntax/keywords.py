@@ -1,7 +1,5 @@
 """Reserved and contextual keywords of the model language."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 

@@ -3,8 +3,6 @@
 Starting the parser and reading the library would take a fifth of the time of a short command.
 """
 
-from __future__ import annotations
-
 import os
 import pickle
 from contextlib import suppress
@@ -16,6 +14,7 @@ from spn.core.resources import cache_folder, grammar
 from spn.core.source import Source
 from spn.core.version import __version__
 from spn.lang.syntax import ast
+lazy from spn.lang.syntax import parser
 
 CACHE_SIZE = 64  # trees in memory; a sweep elaborates the same few files repeatedly
 MAX_STORED = 200  # trees on disk
@@ -31,8 +30,6 @@ def parse(source: Source) -> ast.File:
         with suppress(Exception):
             stored: ast.File = pickle.loads(path.read_bytes())
             return stored
-    from spn.lang.syntax import parser
-
     tree = parser.parse_file(source)
     if path is not None:
         with suppress(OSError, RecursionError):
@@ -43,8 +40,6 @@ def parse(source: Source) -> ast.File:
 @lru_cache(maxsize=CACHE_SIZE)
 def parse_constant(source: Source) -> ast.Expr:
     """Parse a single expression, such as the parameter value ``10 Gbit/s``."""
-    from spn.lang.syntax import parser
-
     return parser.parse_expression(source)
 
 

@@ -1,7 +1,5 @@
 """Error-tolerant scanner for syntax error messages and recovery."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Unit expressions of the language, such as ``Gbit/s`` or ``1/s``."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 
 from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, RATE, TIME, Dimension

@@ -1,7 +1,5 @@
 """The route of gradients in words, so that an author can check how the model was understood."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The gradients that are started and never applied: who discards them, and how many they are."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Follows the gradients through a simulated run."""
 
-from __future__ import annotations
-
 import math
 import random
 import struct

@@ -4,8 +4,6 @@ These facts only spare :mod:`spn.routes.gradients.moves` some choices. The safe 
 token may be blank, that any two tokens may have the same stamps, and that any token may leave a place.
 """
 
-from __future__ import annotations
-
 from fractions import Fraction
 from functools import cached_property
 

@@ -9,8 +9,6 @@ A choice is *free* if delays or chance decide it, as for the token that leaves a
 the usual one, and a move with only such answers is *likely*.
 """
 
-from __future__ import annotations
-
 import math
 import operator
 from collections import deque

@@ -1,7 +1,5 @@
 """The roles without which gradients cannot be followed, and the worker to which a node belongs."""
 
-from __future__ import annotations
-
 from spn.core.expr.symbols import UnsupportedError
 from spn.core.formatting import join_names
 from spn.core.grouping import group_pairs

@@ -1,7 +1,5 @@
 """The route of the gradients, as :mod:`spn.routes.gradients.flow` has found it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Set
 
 from spn.core.grouping import group_pairs

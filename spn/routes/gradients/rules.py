@@ -3,8 +3,6 @@
 Simulations and proofs of staleness both use these rules, and have none of their own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 

@@ -8,8 +8,6 @@ Without that role, the reads are the starts if each leads to exactly one computa
 be copied or lost on that way, it may be either a gradient or a mere copy, so the author is asked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Set
 
 from spn.core.expr.nodes import ONE

@@ -1,7 +1,5 @@
 """Validation of token delay measures, and their means by Little's law."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

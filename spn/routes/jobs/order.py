@@ -6,8 +6,6 @@ which that rule would be a guess. Some faults show only during a run, and the la
 those.
 """
 
-from __future__ import annotations
-
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import ONE, Tokens, places_of
 from spn.core.expr.symbols import UnsupportedError

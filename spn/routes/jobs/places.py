@@ -13,8 +13,6 @@ A resource that these rules miss makes the simulator join parts of different job
 as an error, which offers the role ``signal``, so no further rule is needed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator, Set
 
 from spn.core import budget

@@ -8,8 +8,6 @@ A decision must find parts of one job only. The simulator checks that in each fi
 methods need it to be certain, which :func:`spans_round` finds out from the markings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 
 from spn.core.errors import SpnError

@@ -8,8 +8,6 @@
 5. All tokens from the fork of a quorum are parts of one job, and a decision takes no others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from dataclasses import replace

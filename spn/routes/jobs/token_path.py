@@ -17,8 +17,6 @@ more than one, or if it is a chain: each place has one producer and one consumer
 or single-server. All other delays are simulated; see :mod:`spn.routes.jobs.route`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection, Iterable, Iterator
 from itertools import chain

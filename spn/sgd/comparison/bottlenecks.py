@@ -9,8 +9,6 @@ the lowest limit is the *bottleneck*.
 :mod:`spn.sgd.comparison.limit_formulas` their formulas. This module writes the row of the table.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from bisect import bisect_left

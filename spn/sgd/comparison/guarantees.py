@@ -19,8 +19,6 @@ Start at :func:`derive_guarantees`. A :class:`_Row` keeps the findings about one
 a *general* finding holds for all sizes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace

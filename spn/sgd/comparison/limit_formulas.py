@@ -13,8 +13,6 @@ elimination solves these equations in terms of the source expressions. The optim
 transitions at other parameter values, so the signs are then checked for all values.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 from spn.core import budget

@@ -15,8 +15,6 @@ The *axis* is the coordinate whose values are compared, usually the model. A *cu
 alternatives with one value of the axis, at each *point* of the other coordinates.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

@@ -15,8 +15,6 @@ constraint can only raise a maximum, so whatever is not known is safely left out
 number of replicas.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping

@@ -6,8 +6,6 @@ alternative is faster, and the bounds on throughput. If these run out of work or
 keeps its measures and says so.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -27,6 +25,7 @@ from spn.sgd.comparison.bottlenecks import describe_bound
 from spn.sgd.comparison.ordering import Alternative, add_ordering
 from spn.solvers import Solver
 from spn.solvers.verification.allowances import describe_work_limit, scale_work
+lazy from spn.sgd.comparison.guarantees import derive_guarantees
 
 # Both limits are judgements, which keep the appendix of a large grid short and quick.
 MAX_ALTERNATIVES = 8  # with more than this, only the last one of each model is examined
@@ -183,8 +182,6 @@ def _select_shown(alternatives: list[Alternative]) -> list[Alternative]:
 
 def _add_guarantees(table: ResultTable, alternatives: Sequence[Alternative]) -> ResultTable:
     """Append the table of guarantees, and attach its cells to the rows of every size."""
-    from spn.sgd.comparison.guarantees import derive_guarantees
-
     sizes = {x.coordinates[MODEL]: x.model.size_parameter for x in alternatives}
 
     def label(coordinates: Coordinates) -> str:

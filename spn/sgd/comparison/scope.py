@@ -4,8 +4,6 @@ A *scope* is a set of parameter values that one proof search covers. This module
 to try, and words the verdicts. :mod:`spn.sgd.comparison.guarantees` chooses the scopes.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from contextlib import suppress

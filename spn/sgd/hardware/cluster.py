@@ -7,8 +7,6 @@ combines them with benchmarks and a trace. The result supplies the parameters of
 ``models/library/network.spn``.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import re

@@ -5,8 +5,6 @@ interval, and ends with rows for the whole time. Only a TCP test without a limit
 what a link can carry.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Sequence

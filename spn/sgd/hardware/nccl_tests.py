@@ -9,8 +9,6 @@ algbw is the payload and busbw the volume on a link, both in GB/s. See ``src/uti
 https://github.com/NVIDIA/nccl-tests.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from typing import NamedTuple

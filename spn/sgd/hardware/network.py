@@ -11,8 +11,6 @@ nccl-tests times a collective at many sizes, which gives both unknowns. iperf st
 two hosts, which gives only the bandwidth.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Sequence

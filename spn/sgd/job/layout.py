@@ -5,8 +5,6 @@ group run in lockstep, so a net treats them as one *worker*, and has 32 workers.
 sequence form one of the 8 *replicas*, each of which processes its own batch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import asdict
 

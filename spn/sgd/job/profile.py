@@ -8,8 +8,6 @@ A *step* ends with an update of the parameters. It has one forward and backward 
 micro-batch, so several if gradients are accumulated. A *run* is the sequence of one worker's steps.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence

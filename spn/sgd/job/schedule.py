@@ -15,8 +15,6 @@ The trace shows the second point only if the worker did wait, so there are three
 See "The network" in docs/theory/prediction.md.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Sequence

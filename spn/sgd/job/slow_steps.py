@@ -11,8 +11,6 @@ The thresholds are judgements. They are strict, because mistaking random slow st
 would understate how long a barrier waits for them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import combinations
 

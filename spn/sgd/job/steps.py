@@ -19,8 +19,6 @@ This step has a ``duration`` of 140 ms, of which 100 ms are ``local``. Its trans
 when more is known about the job.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import field, replace

@@ -7,8 +7,6 @@ feed-forward part, such as Llama's SwiGLU, has three matrices instead of two. A 
 has many such parts, of which each token passes through a few.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from functools import partial

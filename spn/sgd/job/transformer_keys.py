@@ -6,8 +6,6 @@ multimodal model does. The defaults are those of the classes in transformers 5.2
 tests/verify checks the parameters of each type.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from spn.traces.records import JsonObject

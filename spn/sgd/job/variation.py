@@ -39,15 +39,13 @@ the many others, of which ``spn record`` measures only the duration. See also "V
 docs/theory/prediction.md, and the examples in tests/sgd/job/test_variation.py.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
 import numpy as np
-lazy from scipy import special
+lazy from scipy import ndimage, special
 
 from spn.core.arrays import Flags, Floats, Ints
 from spn.core.distributions.base import Distribution
@@ -314,8 +312,6 @@ def _vary_as_timed(job: Profile, times: Floats, slowdown: Floats) -> Floats:
     Scheduled work and slow drift are taken to be common to all workers. What remains is the slowest
     of the job's n workers, so one worker's quantile q is the quantile q^n of the timed steps.
     """
-    from scipy import ndimage  # It is slow to import, and only `spn record` times further steps.
-
     recording = job.recording
     timed = recording.times[~find_periodic_steps(recording.times, recording.numbers)]
     drift = ndimage.median_filter(timed, DRIFT_STEPS, mode="reflect")

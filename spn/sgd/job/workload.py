@@ -19,8 +19,6 @@ forward time is divided in the same proportion. The four operations take 10, 20,
 All times are seconds on the local clock of :mod:`spn.sgd.job.steps`.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import field

@@ -9,8 +9,6 @@ A dense transformer needs about 6 operations per parameter and token. With 7 bil
 4,096 tokens, 312 TFLOP/s and an mfu of 0.45, a pass takes about 1.2 s.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from spn.sgd import empirical

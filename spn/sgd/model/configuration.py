@@ -25,8 +25,6 @@ optimizer, which has the distribution ``apply`` and the mean ``update``. A *work
 one device, or one tensor-parallel group of devices.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Container, Hashable, Iterator, Sequence
 from dataclasses import field, replace

@@ -13,8 +13,6 @@ Arrays go into CSV files beside the model. A distribution is written as a multip
 for its mean, since editing ``compute`` would otherwise have no effect.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping, Sequence

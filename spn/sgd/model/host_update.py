@@ -6,8 +6,6 @@ the whole. The parameter ``host_sharing`` is the share of that work in which the
 with one number of ranks per node cannot show it, so it is an uncertain input.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from statistics import median
 

@@ -9,8 +9,6 @@ that share a pass: the tensor degree times the stages of a pipeline. The *global
 samples of one step, which is the batch times the passes per step times the replicas.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import field, replace

@@ -6,8 +6,6 @@ distribution by its parameter. A user breaks that link with ``-p "step=exp(mean 
 declaring a ``step`` in a mechanism: ``compute`` would then keep its default of 180 ms.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Container, Iterator
 from dataclasses import replace

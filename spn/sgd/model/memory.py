@@ -19,8 +19,6 @@ and their sources are in :mod:`spn.sgd.empirical`. Throughout this module, `valu
 parameters of a plan's model, in base units.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import field, replace

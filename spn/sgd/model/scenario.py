@@ -9,8 +9,6 @@ shorter simulation that gives an auxiliary value: a derivative for the fit, an e
 the gain of a piece of advice. No configuration is simulated as a trial twice in one request.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from contextlib import suppress

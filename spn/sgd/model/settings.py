@@ -6,8 +6,6 @@ model language's own parser, so ``bucket="25 MB"`` is available as ``settings.bu
 Values that are no parameters of a net are in :mod:`spn.sgd.model.terms`.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import field, fields, replace
 from typing import Any

@@ -8,8 +8,6 @@ This module separates the terms from the parameters, checks that they are consis
 the length of the run.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping, Sequence

@@ -21,8 +21,6 @@ Each layer adds places and transitions, and matters only if a transfer can overl
 computation of other layers. Neighbouring layers are therefore merged; see :func:`limit_layers`.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import lru_cache
 from pathlib import Path

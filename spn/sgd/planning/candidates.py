@@ -12,8 +12,6 @@ that is too low only costs simulations, but one that is too high can lose the be
 test_search_agrees_with_exhaustive_evaluation in tests/sgd/planning/test_planning.py.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress

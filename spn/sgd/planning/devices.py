@@ -5,8 +5,6 @@ share all profiles. Otherwise each cluster needs its own, unless the speed is es
 ``config.json``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import combinations
 

@@ -7,8 +7,6 @@ factor. The *front* is the Pareto front of time and cost, which shows what anoth
 change.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict

@@ -11,8 +11,6 @@
    nearly as good.
 """
 
-from __future__ import annotations
-
 import math
 import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -21,7 +19,7 @@ from dataclasses import fields, replace
 from functools import partial
 from itertools import product
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal
 
 from spn.core.budget import TimeLimitError, limit
 from spn.core.errors import require
@@ -75,9 +73,7 @@ from spn.sgd.prediction.request.read import (
 from spn.sgd.prediction.solving.solve import add_interval, predict_plans
 from spn.sgd.reading.sources import JobSources, Sources, list_sources, read_sources
 from spn.simulation.estimators.estimands import PRECISION
-
-if TYPE_CHECKING:
-    from spn.sgd.prediction.request.measured import Measured
+lazy from spn.sgd.prediction.request.measured import Measured
 
 # The default numbers of devices: 1, 2, 3, 4, 6, 8, 12 and so on. Both upper limits are judgements.
 ROUND_SIZES = sorted(n for k in range(15) for n in (2**k, 3 * 2**k) if n <= 16_384)

@@ -11,8 +11,6 @@ therefore taken as equally good, and of these, the ones with the most room in me
 This *screening* uses a coarse precision. The caller simulates the survivors again.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace

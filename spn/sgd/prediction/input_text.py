@@ -1,7 +1,5 @@
 """An input of a prediction, and how the output words it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from spn.core.expr.dimensions import NUMBER, Dimension

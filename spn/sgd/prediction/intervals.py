@@ -11,8 +11,6 @@ same time is simply unknown, so the errors are applied to the best and the worst
 "Intervals" in docs/theory/prediction.md lists all terms, and docs/validation.md gives the coverage.
 """
 
-from __future__ import annotations
-
 import math
 from functools import lru_cache
 

@@ -16,11 +16,9 @@ A request without any time of a step goes to ``solving.memory_only`` after the f
 ``spn.plan`` uses the same stages, but searches for its plans.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal
 
 from spn.core import budget
 from spn.experiments.runner import Context
@@ -42,9 +40,7 @@ from spn.sgd.prediction.solving.memory_only import asks_only_memory, predict_mem
 from spn.sgd.prediction.solving.solve import add_bandwidths, predict_plans
 from spn.sgd.prediction.solving.validation import add_validation, read_held_out
 from spn.sgd.reading.sources import JobSources, read_sources
-
-if TYPE_CHECKING:
-    from spn.sgd.prediction.request.measured import Measured
+lazy from spn.sgd.prediction.request.measured import Measured
 
 
 def predict(  # noqa: PLR0913 (one keyword for each option)

@@ -6,8 +6,6 @@ back, and the link runs one collective at a time. For example, an all-reduce of 
 waited for its host are not recorded, and so are missing from the step.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

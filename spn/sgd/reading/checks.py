@@ -9,8 +9,6 @@ that names the remedy. None of them changes the profile.
 Doubts about what the trace shows of those counts then do not apply.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 import numpy as np

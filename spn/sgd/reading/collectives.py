@@ -14,8 +14,6 @@ ZeRO-2 can have the same collectives as ZeRO-1, so a stage that ``spn record`` r
 framework takes precedence. tests/data/traces/torch_gloo has a recording of each row.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace

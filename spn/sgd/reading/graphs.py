@@ -17,8 +17,6 @@ in parallel, and both precede the block that joins them, which needs {0, 1}.
 See "Parallel branches" in docs/theory/prediction.md, and tests/data/traces/tf1_branches.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

@@ -12,8 +12,6 @@ All remaining ranks are data parallel. This module also finds the collectives th
 group of fixed size. Adding replicas does not change their cost, so they count as local work.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping, Sequence

@@ -6,8 +6,6 @@ less the time in which data was being reduced. This assumes that communication o
 computation, which the timeline cannot show.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

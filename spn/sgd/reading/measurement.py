@@ -16,8 +16,6 @@ are nanoseconds of the trace, and local times are seconds since the start of the
 "Kineto" is the format of PyTorch's profiler. For the recordings, see :mod:`spn.sgd.reading`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import NamedTuple

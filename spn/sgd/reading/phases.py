@@ -14,8 +14,6 @@ Backward passes are recognised by their gradients, for each of which PyTorch's p
 record. Times and sets of records are as in :mod:`spn.sgd.reading.timeline`.
 """
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import NamedTuple
 

@@ -11,8 +11,6 @@ and backward (B) passes on the last stage. With three micro-batches::
 traces with just one record per pass, such as those of ByteDance's StragglerAnalysis.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import replace
 

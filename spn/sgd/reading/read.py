@@ -12,8 +12,6 @@
 6. `apply_recording` adds what ``spn record`` counted, and removes the profiler's overhead.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

@@ -10,8 +10,6 @@ scales the local work of the profiled steps to that time. If a profiled step tak
 20 ms are blocked by communication, and a timed step takes 100 ms, the factor is 80 / 100.
 """
 
-from __future__ import annotations
-
 import csv
 import json
 import math

@@ -12,8 +12,6 @@ In tests/data/traces, tf1_ps has such recordings of TensorFlow, torch_cluster of
 and hidden_servers of frameworks that record no messages at all.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 from itertools import chain

@@ -5,8 +5,6 @@ content. Recordings with different numbers of workers are different jobs. The st
 here, because that depends on the size of the gradients, which another source may supply.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress

@@ -7,8 +7,6 @@ already contains the wait for the slowest rank, so all rows are pooled as those 
 Logs that state different numbers of workers are different runs, and are not pooled.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 import numpy as np

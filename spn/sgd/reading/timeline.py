@@ -19,8 +19,6 @@ array of indices into it (``Ints``). The recordings named below are in tests/dat
 in public_traces.tsv and gpu.py of tests/validation.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The compiled engine, which runs the event queue or the direct method."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import numpy as np

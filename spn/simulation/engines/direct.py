@@ -1,7 +1,5 @@
 """When Gillespie's direct method applies, and the rates that its kernel needs."""
 
-from __future__ import annotations
-
 import math
 
 from spn.core.compiled import CompiledNet

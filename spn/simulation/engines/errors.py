@@ -1,7 +1,5 @@
 """Error messages for kernel failures, obtained by re-evaluating the reference semantics."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from spn.core.compiled.dependency import MAX_TOKENS

@@ -12,8 +12,6 @@ M. Joldes, J.-M. Muller and V. Popescu, "Tight and rigorous error bounds for bas
 of double-word arithmetic", ACM TOMS 44(2), 2017, algorithm 4.
 """
 
-from __future__ import annotations
-
 import math
 
 Instant = tuple[float, float]

@@ -1,7 +1,5 @@
 """Reads the delays of jobs from the log of a trajectory."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

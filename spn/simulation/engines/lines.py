@@ -1,7 +1,5 @@
 """The line of a timer in the reference engine; see :mod:`spn.core.net.timers`."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import astuple, dataclass, field

@@ -1,7 +1,5 @@
 """The limit that memory puts on the number of running clocks."""
 
-from __future__ import annotations
-
 from functools import cache
 
 from spn.core.errors import AnalysisError, SpnError, make_error

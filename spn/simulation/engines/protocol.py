@@ -1,7 +1,5 @@
 """The interface that all trajectory engines offer to the estimators."""
 
-from __future__ import annotations
-
 from enum import IntEnum, StrEnum
 from typing import Protocol
 

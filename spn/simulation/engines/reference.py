@@ -18,8 +18,6 @@ transitions, clocks, mixture components or rows of a joint distribution uses one
 docs/theory/semantics.md states the rules for ties, latencies and vanishing initial markings.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Sequence
 from copy import deepcopy

@@ -1,7 +1,5 @@
 """Accumulation of rewards and counters in the Python engines."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping, Sequence
 from typing import Any

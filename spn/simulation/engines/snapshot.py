@@ -1,7 +1,5 @@
 """Saved states of trajectories, for checkpoints, remote execution and splitting."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from copy import deepcopy
 from typing import Any

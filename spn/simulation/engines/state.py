@@ -1,7 +1,5 @@
 """The clocks, tokens and speed groups of the reference engine."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any

@@ -9,11 +9,12 @@ The probability of a class is the flow from these visits into it. Unlike countin
 gives the right weight even to a class with the probability 1e-7.
 """
 
-from __future__ import annotations
-
 import math
+lazy import warnings
 
 import numpy as np
+lazy from scipy.sparse import csc_matrix, eye
+lazy from scipy.sparse.linalg import MatrixRankWarning, spsolve
 
 from spn.core.arrays import Floats
 from spn.core.distributions.families import Exponential
@@ -82,11 +83,6 @@ def entry_markings(graph: MarkingGraph, number: int) -> list[Marking]:
 
 def _visits(transient: list[Marking], steps: list[dict[Marking, float]]) -> Floats:
     """Solve v (I - P) = e for the expected number of visits to each transient marking."""
-    import warnings
-
-    from scipy.sparse import csc_matrix, eye
-    from scipy.sparse.linalg import MatrixRankWarning, spsolve
-
     number = index_items(transient)
     inside = [
         (number[successor], i, p)

@@ -5,8 +5,6 @@ the counters of every batch would take too much memory for a large net. So they 
 geometrically spaced points, and a summary starts at the first such point after the warm-up.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

@@ -6,8 +6,6 @@ precision of 1 %. A measure is *relevant* if it must meet the target, as all do 
 ``precise_for`` selects some.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace

@@ -14,8 +14,6 @@ estimation starts again as in case 2, which is the replication-deletion method. 
 grow until much longer runs agree with them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace

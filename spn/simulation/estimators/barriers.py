@@ -9,8 +9,6 @@ many jobs that start in one place: 500 jobs whose delays vary by 0.1 % move as a
 time, although nothing synchronises them.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

@@ -21,8 +21,6 @@ The loop itself is :func:`~spn.simulation.estimators.batch_means.collect`. It al
 on time or firings, and the result then says whether the estimates have converged.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -17,8 +17,6 @@ its final marking.
 :class:`Batches` and :class:`Replications` are *collectors*, which :func:`collect` drives.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import replace

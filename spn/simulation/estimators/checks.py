@@ -1,7 +1,5 @@
 """The order in which a sample is checked for problems, which are reasons to doubt its intervals."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator
 from dataclasses import replace

@@ -4,8 +4,6 @@ A timeout that never fired has no sample variance. Its throughput is nevertheles
 the net shows that it cannot fire.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence, Set
 from contextlib import suppress

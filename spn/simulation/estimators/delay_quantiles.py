@@ -6,8 +6,6 @@ percentile, its interval runs from the 89th to the 91st percentile of the sample
 ± 1 %, because the delays of successive tokens in a queue are strongly correlated.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator
 from dataclasses import replace

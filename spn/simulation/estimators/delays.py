@@ -4,8 +4,6 @@ An observer follows each job (:mod:`spn.routes.jobs`). Long runs are divided int
 many finished jobs.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from dataclasses import replace

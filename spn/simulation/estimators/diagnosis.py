@@ -5,8 +5,6 @@ runs have the same limit. Each function here looks for one way in which that fai
 net that a run has not sampled is the subject of :mod:`spn.simulation.estimators.convergence`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator
 from dataclasses import replace

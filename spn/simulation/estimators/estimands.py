@@ -1,7 +1,5 @@
 """The measures of a simulation as functions of the averages that its runs observe."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Groups of short trajectories that share the set-up of one replication."""
 
-from __future__ import annotations
-
 from spn.simulation.control import Control
 from spn.simulation.engines.protocol import StopReason
 from spn.simulation.streams import Simulator

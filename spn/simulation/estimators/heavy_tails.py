@@ -6,8 +6,6 @@ the control variates show how it depends on the sum of a transition's draws and 
 The known moments of the unseen draws then give their effect, whatever the structure of the net.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 

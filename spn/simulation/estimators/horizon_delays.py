@@ -4,8 +4,6 @@ A mean or a share is the total of a replication over its number of jobs. Both ar
 can combine the delays of several routes with each other and with averages over the horizon.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import cached_property, partial

@@ -18,8 +18,6 @@ References
 R. G. Miller, "The jackknife: a review", Biometrika 61, 1974.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import replace

@@ -10,8 +10,6 @@ is the average of ``1 - up``, so a rare event keeps its relative precision howev
 **Extremes.** The least of many estimates is biased, the more so the more *candidates* there are.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 import numpy as np

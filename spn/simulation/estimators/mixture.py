@@ -9,8 +9,6 @@ and otherwise fires once in 3 s, its throughput is 0.75 * 0 + 0.25 / 3. The rewa
 and a measure is a function of the mixture. A class is *live* if it is not absorbing.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from functools import partial

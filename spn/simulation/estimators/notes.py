@@ -3,8 +3,6 @@
 They are written after the run, and affect neither its length nor its estimates.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The replications of first-passage measures; see :mod:`spn.simulation.estimators.transient`."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from functools import lru_cache

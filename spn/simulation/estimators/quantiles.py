@@ -13,8 +13,6 @@ References
 H. A. David and H. N. Nagaraja, Order Statistics, 3rd ed., 2003, section 7.1.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace

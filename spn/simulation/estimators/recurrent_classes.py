@@ -9,8 +9,6 @@ bounded delays compete on a cycle outside the closed classes, a timed run may st
 For example, a fatal timeout of 2 s never beats a step of 1 s. Such a graph is called *evadable*.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 import numpy as np
@@ -37,6 +35,7 @@ from spn.statespace.components import strong_components
 from spn.statespace.space import TINY_SPEED
 from spn.structural.marked_graph import is_live_marked_graph
 from spn.structural.token_identity import find_shared_servers
+lazy from spn.statespace.untimed import is_bounded
 
 # Markings times transitions. Every simulation pays for this search in Python, so the limit is low,
 # by judgement: a net with 20 transitions may have 1,000 markings.
@@ -160,8 +159,6 @@ def _may_be_instant(t: Transition) -> bool:
 
 
 def _is_bounded(t: Transition) -> bool:
-    from spn.statespace.untimed import is_bounded
-
     return isinstance(t, Timed) and is_bounded(t)
 
 

@@ -1,7 +1,5 @@
 """What a simulation reports besides its estimates: progress, details and doubts."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from itertools import islice

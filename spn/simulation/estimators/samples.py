@@ -1,7 +1,5 @@
 """Samples of long runs or replications, and the intervals that they give."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import field, replace

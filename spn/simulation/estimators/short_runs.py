@@ -11,8 +11,6 @@ steadily still apply. The tests for correlated batches and for token counts that
 that forgets its initial marking slowly can therefore be off by a few percent.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace

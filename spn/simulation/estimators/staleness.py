@@ -9,8 +9,6 @@ of a quantile inverts the interval of the empirical distribution function (Woodr
 A quantile of the age, or of one worker's staleness, uses a record of each gradient instead.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

@@ -9,8 +9,6 @@ The next run adds the cuts 41 to 49. Each P(#q <= cut) is an ordinary time avera
 and the convergence rules of averages apply unchanged.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress

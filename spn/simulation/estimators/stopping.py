@@ -19,8 +19,6 @@ longer extended as a precaution. MARGIN adds 10 % to a planned sample, so that i
 its target.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from spn.core.immutable import immutable

@@ -4,8 +4,6 @@ Quantiles and histograms estimate the distribution function at a few points, whi
 before the run. This *support* shows where to put them.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

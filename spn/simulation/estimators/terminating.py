@@ -8,8 +8,6 @@ A mean passage time is infinite if the target can be missed at all. Replications
 message that is lost once in 10^9 times, so the reachability graph decides this if it is small.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator
 from dataclasses import replace

@@ -9,8 +9,6 @@ that runs one replication, so that it can be sent to another process. That funct
 final state, and a row of the sample: the weight 1, followed by the value of each query.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 

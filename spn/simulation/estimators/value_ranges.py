@@ -4,8 +4,6 @@ A transition that never fired has throughput 0 in every batch and thus no sample
 half-width of 0 is only justified if the reachability graph shows that the value cannot vary.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from contextlib import suppress

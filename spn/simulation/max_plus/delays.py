@@ -4,8 +4,6 @@ Each random stream is selected by the seed, the run and the name of a transition
 only in their bandwidth therefore see the same slow steps.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Throughputs and their intervals from independent runs of the recursion."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property

@@ -5,8 +5,6 @@ a computation has width 8 and a barrier has width 1. The workers may be the repl
 or tokens.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Independent runs of the recursion, in this process or on an executor."""
 
-from __future__ import annotations
-
 import math
 import pickle
 from collections.abc import Sequence

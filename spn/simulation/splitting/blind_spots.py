@@ -5,8 +5,6 @@ improbable transition or to draw a very long delay. The usual convergence checks
 they are rare compared with the precision, but they may be far more likely than the event itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import numpy as np

@@ -5,8 +5,6 @@ For a firing, the condition is that the transition is enabled or, if it is immed
 timed firing can cause it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from spn.core.errors import AnalysisError, SpnError, make_error

@@ -1,7 +1,5 @@
 """Trajectories that stop at importance thresholds and can restart from saved states."""
 
-from __future__ import annotations
-
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import StopReason
 

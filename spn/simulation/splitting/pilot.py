@@ -12,8 +12,6 @@ M. J. J. Garvels and D. P. Kroese, "A comparison of RESTART implementations", Wi
 Conference, 1998, doi:10.1109/WSC.1998.745040.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

@@ -12,8 +12,6 @@ simulation of rare events", Winter Simulation Conference, 1994, doi:10.1109/WSC.
 M. J. J. Garvels, The Splitting Method in Rare Event Simulation, thesis, Twente, 2000.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Estimation of rare events by RESTART: long-run, transient and first-passage probabilities."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A simulator whose trajectories use RESTART."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from spn.core.measure import Reward, TimeAverage

@@ -5,8 +5,6 @@ in a measure must refer to one component. An unmeasured component is dropped, un
 time through immediate transitions or zero delays.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace

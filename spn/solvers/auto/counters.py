@@ -4,8 +4,6 @@ A counter makes the state space infinite without affecting the behaviour of the 
 solved without it, and the throughputs of the transitions that fill it give its growth rate.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Mapping, Set
 from dataclasses import replace

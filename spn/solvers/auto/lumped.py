@@ -1,7 +1,5 @@
 """Running a solver, on the lumped chain if the method is ``ctmc`` and the net has replicas."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The table of solution methods. An entry here makes a method available by name."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pkgutil import resolve_name
 from typing import Final

@@ -1,7 +1,5 @@
 """Merging of exact and simulated measures into one result."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Options of :func:`spn.solve` that the automatically chosen method may never look at."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from numbers import Integral, Real
 from typing import Any

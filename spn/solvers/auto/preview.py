@@ -13,15 +13,13 @@ These values never enter the final result. They take its place only if an interr
 limit prevents it.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 
@@ -32,11 +30,9 @@ from spn.core.model import Model
 from spn.core.note import Note, NoteKind
 from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result, with_missing
+lazy from spn.simulation.progress import Progress
 lazy from spn.solvers import simulation
 lazy from spn.statespace.growth import name_places, note_growth
-
-if TYPE_CHECKING:
-    from spn.simulation.progress import Progress
 
 # These values are judgements. The work takes one to three seconds, depending on the method. Where it
 # takes less than MIN_SECONDS, the brief simulation waits, so that it cannot add much to the total.

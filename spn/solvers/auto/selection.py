@@ -24,8 +24,6 @@ its chain. Choices depend on counted *work* (:mod:`spn.core.budget`) and never o
 busy machine selects the same method as an idle one.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import nullcontext, suppress
@@ -78,12 +76,15 @@ from spn.structural.bounds import bounds
 from spn.structural.lint.checks import lint_built_model
 from spn.structural.product_form_queues import serve_at_random
 from spn.structural.replicas.lumping import drop_hidden_order
+lazy from spn.routes.gradients.flow import check_gradient_measures
+lazy from spn.simulation.estimators.transient import measure_kinds, split_by_kind
 lazy from spn.solvers.auto.mixed import merge_results, with_exact
 lazy from spn.solvers.auto.state_limit import limit_chain_solver
 lazy from spn.solvers.deterministic.solver import DeterministicSolver
-lazy from spn.solvers.fork_join.solver import ForkJoinSolver
+lazy from spn.solvers.fork_join.solver import ForkJoinSolver, has_contention
 lazy from spn.solvers.mrp.solver import MRPSolver
 lazy from spn.solvers.product_form.solver import ProductFormSolver
+lazy from spn.solvers.verification.verdicts import check_briefly, solve_properties_only
 
 # The sizes and shares below are judgements. With larger limits, more time is lost on attempts that
 # end in a simulation anyway. With smaller ones, nets that could be solved quickly are simulated.
@@ -204,8 +205,6 @@ def _find_unfollowed(model: Model) -> dict[str, Diagnostic]:
     """Return the measures whose gradients cannot be followed, or raise AnalysisError for all."""
     if not any(map(follows_gradients, model.measures)):
         return {}
-    from spn.routes.gradients.flow import check_gradient_measures
-
     return find_unsupported(model, check_gradient_measures)
 
 
@@ -226,8 +225,6 @@ def add_properties(result: Result | None, model: Model, options: Options) -> Res
     """Check the properties, and add the verdicts to the result of :func:`solve_measures`."""
     if result is not None and (not model.properties or result.details.get("interrupted")):
         return result
-    from spn.solvers.verification.verdicts import check_briefly, solve_properties_only
-
     limits = CTMCSolver(
         **{"max_states": AUTO_STATES, **_select_options(options, CHAIN_OPTIONS)}
     ).limits()
@@ -538,8 +535,6 @@ def _list_chain_solvers(model: Model) -> Iterator[Solver]:
 
 def _list_general_solvers(model: Model) -> Iterator[Solver]:
     """Yield the solvers for a net with general delays, first those that need no state space."""
-    from spn.solvers.fork_join.solver import has_contention
-
     # Howard's algorithm solves marked graphs with constant delays, such as pipelines.
     howard = DeterministicSolver(algorithm="max-plus")
     if len(model.net.transitions) > MANY_TRANSITIONS and not howard.check(model):
@@ -631,8 +626,6 @@ def _solve_each_kind(model: Model, options: Options, folded: Net | None) -> Iter
     An availability may follow from the product form, for example, and the time to failure from a
     regenerative process.
     """
-    from spn.simulation.estimators.transient import split_by_kind
-
     parts = split_by_kind(model).values()
     for part in parts:
         outcome = None
@@ -731,8 +724,6 @@ def _separate_measures(model: Model, method: str | Solver, error: SpnError) -> l
     A measure at which the error points is tried alone. If there is none, the kinds of measures are
     separated: an overloaded queue has no steady state, but it has a time until it is full.
     """
-    from spn.simulation.estimators.transient import measure_kinds
-
     diagnostics = list(error.diagnostics)
     is_declined = isinstance(error, NotApplicableError | LimitExceededError)
     if is_declined and method == AUTO:

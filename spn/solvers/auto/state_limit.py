@@ -1,7 +1,5 @@
 """The largest Markov chain that the automatic method builds before it simulates instead."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Applicability and cost of all methods, and verification by a second method."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

@@ -6,8 +6,6 @@ settle. A capacity on each place would also block the moves between queues, and 
 network with feedback.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Construction of the CTMC of a net, with phase expansion."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import replace
 from itertools import chain

@@ -1,7 +1,5 @@
 """Transient, first-passage and quantile queries on a CTMC."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -6,8 +6,6 @@ the chain, and :mod:`spn.solvers.markov` computes its long-run probabilities. A 
 state a number, such as its tokens in a place, and a measure is a function of mean rewards.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

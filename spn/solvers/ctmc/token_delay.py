@@ -5,8 +5,6 @@ Before tagging, that net has the same states as the original. The stationary flo
 arcs therefore gives the initial distribution.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 

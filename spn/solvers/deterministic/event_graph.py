@@ -11,8 +11,6 @@ Source: F. Baccelli, G. Cohen, G. J. Olsder and J.-P. Quadrat, Synchronization a
 1992), chapters 2 and 3.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from fractions import Fraction
 from graphlib import TopologicalSorter

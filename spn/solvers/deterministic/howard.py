@@ -11,8 +11,6 @@ Sources: J. Cochet-Terrasson, G. Cohen, S. Gaubert, M. McGettrick and J.-P. Quad
 Syst. 9 (2004) 385, doi:10.1145/1027084.1027085.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from fractions import Fraction
 from math import lcm

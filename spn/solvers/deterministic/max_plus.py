@@ -1,7 +1,5 @@
 """Exact throughputs of marked graphs with constant delays, from the maximum cycle ratio."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from fractions import Fraction
 from itertools import chain

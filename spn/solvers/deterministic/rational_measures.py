@@ -1,7 +1,5 @@
 """Evaluation and formatting of measures in rational arithmetic."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from fractions import Fraction
 

@@ -3,8 +3,6 @@
 This mirrors :func:`spn.core.net.semantics.link_rates`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from fractions import Fraction
 

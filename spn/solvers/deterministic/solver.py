@@ -6,8 +6,6 @@ finite embedded Markov chain, and values are time averages over its closed class
 have a fast path, :mod:`spn.solvers.deterministic.max_plus`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ successors (forks) form a small Markov chain. It is solved in rational arithmeti
 and otherwise in double precision.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from fractions import Fraction

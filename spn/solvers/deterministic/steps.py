@@ -6,8 +6,6 @@ then updated. Every random choice is a branch with a probability. The order of e
 :mod:`spn.simulation.engines.reference`.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Exact transient and first-passage analysis of a schedule."""
 
-from __future__ import annotations
-
 import heapq
 import math
 from collections.abc import Callable, Container, Iterator, Sequence

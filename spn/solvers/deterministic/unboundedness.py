@@ -6,8 +6,6 @@ and output arcs and no capacity, and no expression reads them. The mean flow in 
 then confirms the growth. Compare R. M. Karp and R. E. Miller, J. Comput. Syst. Sci. 3 (1969) 147.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from spn.core import budget

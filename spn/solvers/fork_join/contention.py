@@ -11,8 +11,6 @@ an exact solution, and a synchronous parameter server combines them:
 In the second case only the sum of a token's times at the station and at the barrier is known.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import field, replace

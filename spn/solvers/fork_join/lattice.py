@@ -8,8 +8,6 @@ bound that decreases with h. Means at h, 2h, 4h and 8h are extrapolated in power
 If possible, h divides all atoms and endpoints, which makes discrete distributions exact.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from fractions import Fraction

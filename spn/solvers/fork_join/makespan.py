@@ -7,8 +7,6 @@ probability of staying below this boundary follows from a recursion with positiv
 conditioned Poisson process (Noe 1972, Ann. Math. Stat. 43, 58, doi:10.1214/aoms/1177692702).
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

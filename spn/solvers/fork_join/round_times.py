@@ -4,8 +4,6 @@ In a phase, tokens move along parallel branches until a final join consumes them
 transition on a branch. See :mod:`spn.solvers.fork_join.rounds`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from fractions import Fraction

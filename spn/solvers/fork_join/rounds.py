@@ -26,8 +26,6 @@ Start at `rounds`. `_CycleFinder.find_cycle` follows the tokens from phase to ph
 finds the branches and joins of one phase, and `_Paths.merge` does the reduction.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 

@@ -7,8 +7,6 @@ times of the joins, so no state space is needed. Maxima of single distributions 
 :mod:`spn.solvers.fork_join.contention`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -7,13 +7,13 @@ slow to fast rates.
 Source: Koury, McAllister and Stewart, SIAM J. Alg. Disc. Meth. 5 (1984) 164.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Any
 
 import numpy as np
+lazy from scipy.sparse import csc_array
+lazy from scipy.sparse.linalg import splu
 
 from spn.core import budget
 from spn.core.arrays import Floats, Ints
@@ -92,9 +92,6 @@ class BlockSystem:
     """
 
     def __init__(self, rates: Rates, label: Ints) -> None:
-        from scipy.sparse import csc_array
-        from scipy.sparse.linalg import splu
-
         self.rates = rates
         self.label = label
         n = rates.n

@@ -1,7 +1,5 @@
 """Residuals of a stationary distribution, computed from the rates without cancellation."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from spn.core.arrays import Floats, Ints

@@ -1,7 +1,5 @@
 """Gauss-Legendre collocation on (0, 1) with a Lagrange basis."""
 
-from __future__ import annotations
-
 from functools import cache
 
 import numpy as np

@@ -1,11 +1,11 @@
 """Stationary vector by sparse LU factors."""
 
-from __future__ import annotations
-
 import warnings
 from typing import Any
 
 import numpy as np
+lazy from scipy.sparse import csc_array
+lazy from scipy.sparse.linalg import splu
 
 from spn.core.arrays import Floats
 from spn.solvers.markov.jumps import Solution
@@ -23,8 +23,6 @@ def flow_matrix(rates: Rates, pinned: int) -> Any:
     P is the jump matrix. Solving for the unit vector of the pinned state gives all flows relative
     to the flow through that state.
     """
-    from scipy.sparse import csc_array
-
     exits = rates.exits()
     sources = rates.sources()
     keep = rates.columns != pinned
@@ -60,8 +58,6 @@ def is_singular(lu: Any) -> bool:
 
 def _solve(rates: Rates, pinned: int) -> tuple[Floats, float]:
     """Return the flows and the relative size of the last correction."""
-    from scipy.sparse.linalg import splu
-
     matrix = flow_matrix(rates, pinned)
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")

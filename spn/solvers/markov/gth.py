@@ -4,8 +4,6 @@ It never subtracts, so each probability has a relative error of about n times th
 regardless of stiffness (O'Cinneide, Numer. Math. 65 (1993) 109).
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from spn import kernels

@@ -1,7 +1,5 @@
 """The jump chain of a Markov chain, transposed once for all the sparse solvers."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from spn import kernels

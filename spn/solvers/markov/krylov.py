@@ -12,12 +12,11 @@ Each stage solves A y = -A x for a correction y. The ratio of y to the preceding
 error amplification. The reported error is the largest ratio times the final residual.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 
 import numpy as np
+lazy from scipy.sparse import csr_array
 
 from spn import kernels
 from spn.core import budget
@@ -119,8 +118,6 @@ def correct_solution(system: System, solution: Solution) -> Solution:
     total, but unbalances a state of probability 1e-12 by 1e-6. The correction is therefore solved
     for on its own, so that its rounding errors are relative to the correction and not to the flows.
     """
-    from scipy.sparse import csr_array
-
     jumps = system.jumps
     flow = solution.pi * jumps.exits
     inflow = csr_array((jumps.values, jumps.sources, jumps.starts)) @ flow

@@ -1,7 +1,5 @@
 """Long-run distributions of finite chains that may be reducible."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """First-passage times of a Markov chain."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

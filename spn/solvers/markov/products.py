@@ -1,7 +1,5 @@
 """Weighted sums of the powers of a uniformised chain, applied to a vector."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from spn import kernels

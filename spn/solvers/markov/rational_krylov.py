@@ -9,8 +9,6 @@ Sources: van den Eshof and Hochbruck, SIAM J. Sci. Comput. 27 (2006) 1438; Moret
 (2004) 595.
 """
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

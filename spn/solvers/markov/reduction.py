@@ -4,12 +4,12 @@ It is as accurate as :mod:`spn.solvers.markov.gth`. Its cost depends on the fill
 counted first.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Any
 
 import numpy as np
+lazy from scipy.sparse import coo_array, csc_array, eye_array
+lazy from scipy.sparse.linalg import spilu
 
 from spn import kernels
 from spn.core import budget
@@ -99,8 +99,6 @@ def plan_affordable_elimination(rates: Rates, max_work: float) -> EliminationPla
 
 def plan_elimination(rates: Rates) -> EliminationPlan:
     """Compute the elimination order and its cost."""
-    from scipy.sparse import coo_array
-
     n = rates.n
     order = minimum_degree(rates)
     position = np.empty(n, dtype=np.int64)
@@ -125,9 +123,6 @@ def plan_elimination(rates: Rates) -> EliminationPlan:
 
 def minimum_degree(rates: Rates) -> Ints:
     """Return SuperLU's minimum-degree order, through an ILU that drops all entries."""
-    from scipy.sparse import csc_array, eye_array
-    from scipy.sparse.linalg import spilu
-
     n = rates.n
     links: Any = csc_array(
         (np.ones(len(rates.columns)), (rates.columns, rates.sources())), shape=(n, n)

@@ -5,8 +5,6 @@ an error of 1e-7, and sweeps can cycle on periodic chains. The error is therefor
 both the contraction rate and the observed ratio of step size to residual.
 """
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

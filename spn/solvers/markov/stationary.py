@@ -5,8 +5,6 @@ times faster, but may never converge. Iterations therefore come before a long el
 an allowance of work in proportion to the cost of that elimination.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Callable, Iterator
@@ -14,6 +12,8 @@ from dataclasses import replace
 from functools import partial
 
 import numpy as np
+lazy from scipy.sparse import csr_array
+lazy from scipy.sparse.csgraph import reverse_cuthill_mckee
 
 from spn.core import budget
 from spn.core.arrays import Floats, Ints
@@ -31,6 +31,7 @@ lazy from spn.solvers.markov.jumps import (
     count_levels,
     undirected_depth,
 )
+lazy from spn.solvers.markov.krylov import build_system, correct_solution, solve_idr
 lazy from spn.solvers.markov.reduction import (
     EliminationPlan,
     plan_affordable_elimination,
@@ -402,8 +403,6 @@ def _iterate(
     has a negligible residual, and an iteration keeps the weights with which it starts. A loose
     tolerance would hide that, so iterations aim at least for the default.
     """
-    from spn.solvers.markov.krylov import build_system, correct_solution, solve_idr
-
     target = min(tolerance, TOLERANCE)
     if method == AGGREGATION:
         if groups is None and (groups := _groups(rates)) is None:
@@ -490,9 +489,6 @@ def narrow_band(rates: Rates, levels: int) -> bool:
     n = rates.n
     if n * (n / (2.0 * levels)) ** 2 > BAND_WORK:
         return False
-    from scipy.sparse import csr_array
-    from scipy.sparse.csgraph import reverse_cuthill_mckee
-
     graph = csr_array((np.ones(len(rates.values)), rates.columns, rates.indptr), shape=(n, n))
     order = np.empty(n, dtype=np.int64)
     order[reverse_cuthill_mckee(graph + graph.T, symmetric_mode=True)] = np.arange(n)

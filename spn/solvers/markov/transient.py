@@ -12,8 +12,6 @@ length 1/q are squared instead: likewise without subtraction. Large stiff chains
 Krylov spaces (:mod:`spn.solvers.markov.rational_krylov`).
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from fractions import Fraction
@@ -21,6 +19,7 @@ from functools import cached_property
 from typing import Any
 
 import numpy as np
+lazy from scipy.sparse import csr_array
 
 from spn.core import budget
 from spn.core.arrays import Floats, sum_tails
@@ -218,8 +217,6 @@ class Propagator:
             series = identity = np.eye(self.rates.n)
             step: Any = self._dense()
             if self.rates.n > DENSE:
-                from scipy.sparse import csr_array
-
                 step = csr_array(step)
             for term in range(SERIES_TERMS, 0, -1):
                 series = identity + step @ series / term

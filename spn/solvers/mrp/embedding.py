@@ -8,8 +8,6 @@ These equations are solved by sparse LU. If the factors are costly and the proce
 availability models, an iteration is tried first.
 """
 
-from __future__ import annotations
-
 import math
 import warnings
 from collections.abc import Callable
@@ -17,6 +15,7 @@ from contextlib import suppress
 from typing import Any
 
 import numpy as np
+lazy from scipy.sparse.linalg import splu
 
 from spn.core import budget
 from spn.core.arrays import Floats, Ints
@@ -162,8 +161,6 @@ class _System:
 
     def _factors(self, pinned: int) -> tuple[Any, Floats]:
         """Return the LU factors with one state pinned, and the flows relative to that state."""
-        from scipy.sparse.linalg import splu
-
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")
             options = {"SymmetricMode": True}

@@ -1,7 +1,5 @@
 """Firing-time distributions, with the singularities that panel methods must resolve."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """Mean first-passage times of a Markov regenerative process."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 

@@ -13,8 +13,6 @@ the Poisson probabilities are resolved: it needs no density, and its integrand i
 that endpoints at which the density is infinite do no harm. All terms are positive.
 """
 
-from __future__ import annotations
-
 import math
 from functools import lru_cache
 

@@ -5,8 +5,6 @@ about e^(r w) attempts. The mean completion time is therefore infinite unless th
 decays faster than e^(-r w).
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from spn.core.arrays import Flags, Floats, number_members, split_by_label

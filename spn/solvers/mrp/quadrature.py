@@ -1,7 +1,5 @@
 """Quadrature over a work distribution, for integrands that may grow exponentially."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from itertools import pairwise
@@ -30,6 +28,7 @@ from spn.core.distributions.families import (
 )
 from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import Leaf, leaves
+lazy from spn.traces.fitting.density import log_density
 
 POINTS = (6, 9, 14, 20, 30)  # Gauss points of a panel, of coarser and finer rules
 HALVINGS = 30  # of panels towards the ends of a range, where a distribution may be singular
@@ -108,8 +107,6 @@ def _by_density(
     distribution: Distribution, growth: float, rate: float, node: Floats, weight: Floats
 ) -> list[tuple[float, float]]:
     """Build a rule on panels that double up to the median and then grow slowly."""
-    from spn.traces.fitting.density import log_density  # loads all of fitting
-
     middle = float(distribution.quantile(0.5))
     least = (
         HALVINGS

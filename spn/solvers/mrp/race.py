@@ -5,8 +5,6 @@ X_i <= t]. This is a sum over atoms plus Gauss quadrature between singularities.
 are merged into one rate.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 

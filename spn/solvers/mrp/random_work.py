@@ -11,8 +11,6 @@ Trivedi, Proc. Int. Computer Performance and Dependability Symp. (1995) 124,
 doi:10.1109/IPDS.1995.395818.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

@@ -15,8 +15,6 @@ chain counts: rates are divided by the speed. States in which the clock is activ
 in them is counted.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from functools import cached_property

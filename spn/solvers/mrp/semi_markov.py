@@ -5,8 +5,6 @@ cancels the other, so the future after each firing depends on the marking alone.
 those of an equivalent Markov chain, which :mod:`spn.solvers.mrp.semi_markov_space` builds.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from itertools import chain

@@ -5,8 +5,6 @@ equal those of the CTMC whose rates are winning probability over mean duration (
 Introduction to Stochastic Processes, 1975, ch. 10).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

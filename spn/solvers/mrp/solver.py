@@ -5,8 +5,6 @@ distributions are expanded exactly and do not count as general. Several general 
 every firing restarts all of them (:mod:`spn.solvers.mrp.semi_markov`).
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress

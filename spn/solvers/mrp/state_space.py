@@ -4,8 +4,6 @@ A clock is active from its sampling until it expires or is discarded. Its speed 
 frozen or suspended. Two active clocks in one marking are error E0660.
 """
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Sequence
 from typing import TypedDict

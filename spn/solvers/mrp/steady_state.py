@@ -27,8 +27,6 @@ algorithms solve each class, and weight it by the probability of reaching it. Bo
 result with `imbalance`: in the long run, as much flows into each state as out of it.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 

@@ -20,8 +20,6 @@ A *schedule* needs no panels. Its clocks are constant, and start only at time 0 
 expires. Between two expiries the process is then an ordinary Markov chain.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from contextlib import suppress
@@ -30,6 +28,7 @@ from fractions import Fraction
 from itertools import pairwise
 
 import numpy as np
+lazy from scipy.sparse import csr_array
 
 from spn.core import budget
 from spn.core.arrays import ArrayFunction, Flags, Floats
@@ -630,8 +629,6 @@ def _as_operator(matrix: Floats) -> ArrayFunction:
             return np.asarray(rows @ matrix)
 
         return multiply
-    from scipy.sparse import csr_array
-
     transposed = csr_array(matrix.T)
 
     def multiply_sparse(rows: Floats) -> Floats:

@@ -8,8 +8,6 @@ changes no ratio of constants that is used here and keeps all terms that matter 
 numbers.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

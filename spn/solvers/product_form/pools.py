@@ -5,8 +5,6 @@ Such a station has an immediate transition ``waiting, free -> busy``, and timed 
 marking. The three places can therefore be merged into one, which transitions with k servers empty.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import field, replace
 

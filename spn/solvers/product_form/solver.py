@@ -6,8 +6,6 @@ constants and depend only on mean service times. Averages over firings use the a
 Appl. Probab. 17, 1048).
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

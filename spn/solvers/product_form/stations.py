@@ -17,8 +17,6 @@ chain must include a distribution with a density and unbounded support (Kaspi an
 Ann. Appl. Probab. 2, 356).
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

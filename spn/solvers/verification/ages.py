@@ -5,8 +5,6 @@ limit is that of a path of real arcs and likely moves, and counts only once the 
 replayed it. If such a path has a cycle with an update, the staleness is unbounded.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from dataclasses import replace

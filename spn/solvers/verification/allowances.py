@@ -1,7 +1,5 @@
 """Scaling and sharing of the work that a search for verdicts may spend."""
 
-from __future__ import annotations
-
 import math
 from contextlib import AbstractContextManager
 

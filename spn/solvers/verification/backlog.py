@@ -5,8 +5,6 @@ If that is made m times, its last gradient was read before m - 1 updates. The pr
 cannot show this, since a cap hides how far back in the queue the stamp is.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from spn.core import budget

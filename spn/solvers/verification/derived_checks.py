@@ -1,7 +1,5 @@
 """Checks that decide properties on a variant of the net, or on its abstract graph."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Variants of a net in which its improbable runs are likely."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import replace

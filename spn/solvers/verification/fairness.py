@@ -7,8 +7,6 @@ transitions cannot keep up with the arrivals. For example, if jobs arrive every 
 take 5 s, a finite buffer can always overflow again.
 """
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

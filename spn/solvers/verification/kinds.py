@@ -1,7 +1,5 @@
 """The kinds of claims and of techniques, by which a search selects its stages."""
 
-from __future__ import annotations
-
 from enum import Flag, auto
 
 from spn.statespace.graph_checker import SAFETY

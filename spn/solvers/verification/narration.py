@@ -1,7 +1,5 @@
 """Counterexamples in words: who did what, and who now waits for whom."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence

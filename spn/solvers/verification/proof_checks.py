@@ -3,11 +3,8 @@
 The provers are imported inside functions, because small nets are decided without loading Z3.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from spn.core.expr.symbols import UnsupportedError, format_formula
 from spn.core.model import Property
@@ -19,9 +16,9 @@ from spn.solvers.verification.search_state import SearchState
 from spn.statespace.graph_checker import SAFETY
 from spn.statespace.progress import PROGRESS
 from spn.statespace.properties import Findings, Pending
-
-if TYPE_CHECKING:
-    from spn.proofs.prover import Prover
+lazy from spn.proofs.progress import prove_progress
+lazy from spn.proofs.prover import Prover
+lazy from spn.proofs.staleness import advise_on_staleness, prove_staleness
 
 
 def check_routes(search: SearchState, properties: Pending) -> Findings:
@@ -88,10 +85,6 @@ def _find_proof(
     search: SearchState, provers: Sequence[Prover], i: int, *, is_quick: bool
 ) -> Verdict | None:
     """Return a proof that covers all cases or None, or raise UnsupportedError."""
-    from spn.proofs.progress import prove_progress
-    from spn.proofs.prover import Prover
-    from spn.proofs.staleness import advise_on_staleness, prove_staleness
-
     if not provers:
         return None
     p = search.properties[i]

@@ -5,8 +5,6 @@ graph of markings and clocks if all delays are discrete, and then on simulated r
 refute a property but never prove one.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Callable, Iterator
@@ -66,6 +64,8 @@ from spn.statespace.space import TINY_SPEED, Graph, Limits
 from spn.statespace.unboundedness import path_to, sequence
 from spn.statespace.witness import FULL_SUPPORT
 from spn.structural.token_identity import find_distinct_tokens, list_essential_timers
+lazy from spn.simulation.engines.compiled import CompiledTrajectory
+lazy from spn.simulation.engines.protocol import StopReason
 
 SCHEDULE_WORK = 200_000  # timed states times (transitions + clocks)
 SHORT_RUNS_WORK = 500_000  # firings times transitions
@@ -422,9 +422,6 @@ def _simulate_run(
     Each has its n firings, its n + 1 markings, and whether nothing can fire in the last one.
     ``build`` compiles the net with another initial marking.
     """
-    from spn.simulation.engines.compiled import CompiledTrajectory
-    from spn.simulation.engines.protocol import StopReason
-
     rng = np.random.default_rng(seed)
     initial: list[int] = []
     path = [initial_marking(rules.net)]

@@ -1,7 +1,5 @@
 """Proofs and refutations of a model's properties, for given or for all parameter values."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, replace
 from typing import Any
@@ -22,6 +20,7 @@ from spn.solvers.verification.allowances import scale_work
 from spn.solvers.verification.properties import get_count
 from spn.solvers.verification.size_checks import format_sizes
 from spn.solvers.verification.verdicts import ProofSearch
+lazy from spn.solvers.verification.smtlib import format_script
 
 LARGEST_WORK = 4_000_000  # a judgement of how long a user will wait for a run that attains a limit
 NO_DEADLOCK = Property(name="no_deadlock", claim="deadlock_free")
@@ -200,8 +199,6 @@ def prove(
     )
     if not smtlib:
         return proofs
-    from spn.solvers.verification.smtlib import format_script
-
     script, omitted = format_script(model, names, zip(claims, verdicts, strict=True))
     return replace(proofs, smtlib=script, without_obligations=tuple(omitted))
 

@@ -3,12 +3,10 @@
 The provers are imported inside functions, because small nets are decided without loading Z3.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING, Self
+from typing import Self
 
 from spn.core import budget
 from spn.core.expr.nodes import Node
@@ -23,12 +21,12 @@ from spn.statespace.progress import PROGRESS
 from spn.statespace.properties import Exploration, Findings, Pending
 from spn.statespace.space import Limits
 from spn.structural.replicas.tokens import is_large
+lazy from spn.lang.parametric.symbolic import SymbolicEvaluator
+lazy from spn.proofs.circuits import CircuitProver
+lazy from spn.proofs.prover import Prover, create_provers
+lazy from spn.proofs.rings import RingProver
+lazy from spn.proofs.smt import list_values
 lazy from spn.solvers.verification.single_size import SingleSize
-
-if TYPE_CHECKING:
-    from spn.proofs.circuits import CircuitProver
-    from spn.proofs.prover import Prover
-    from spn.proofs.rings import RingProver
 
 # These limits are judgements of how long a user will wait.
 MAX_UNFOLDED = 10_000  # nodes that unfolding may add in order to check a property
@@ -153,10 +151,6 @@ class SearchState(Exploration, ABC):
 
         A file with ``if workers > 1`` has two cases, and a proof must cover both.
         """
-        from spn.lang.parametric.symbolic import SymbolicEvaluator
-        from spn.proofs.prover import create_provers
-        from spn.proofs.smt import list_values
-
         if self.names and self.model.text_definition:
             evaluator = SymbolicEvaluator(
                 self.model.text_definition.instantiate(), self.names, list_values
@@ -175,15 +169,11 @@ class SearchState(Exploration, ABC):
     @cached_property
     def unfolded_prover(self) -> Prover:
         """A prover for the net with all its replicas."""
-        from spn.proofs.prover import Prover
-
         return Prover(self.net, self.model.properties)
 
     @cached_property
     def circuits(self) -> CircuitProver | None:
         """A prover for all values, if the net is provably a live marked graph for each of them."""
-        from spn.proofs.circuits import CircuitProver
-
         try:
             return CircuitProver(self.model, self.names)
         except UnsupportedError as error:
@@ -193,8 +183,6 @@ class SearchState(Exploration, ABC):
     @cached_property
     def ring_prover(self) -> RingProver:
         """A prover of limits on staleness in rings of any size."""
-        from spn.proofs.rings import RingProver
-
         return RingProver(self.model, self.names)
 
     @cached_property

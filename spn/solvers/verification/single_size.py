@@ -3,8 +3,6 @@
 Each check yields a verdict whenever a finer graph has shown more, in case the work runs out.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

@@ -3,8 +3,6 @@
 The provers are imported inside functions, because small nets are decided without loading Z3.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -20,6 +18,9 @@ from spn.solvers.verification.kinds import ALL_TECHNIQUES, Technique
 from spn.solvers.verification.search_state import SearchState
 from spn.statespace.progress import PROGRESS
 from spn.statespace.properties import Findings, Pending
+lazy from spn.proofs.progress import derive_condition
+lazy from spn.proofs.prover import Prover, find_property
+lazy from spn.proofs.smt import Solver, iterate_sizes
 
 # These limits are judgements of how long a user will wait.
 SIZES = 6  # per parameter, that are checked one by one if there is no proof
@@ -71,10 +72,6 @@ def check_sizes(search: SearchState, properties: Pending) -> Findings:
 
 def _list_suspects(search: SearchState, p: Property, limit: int) -> list[Size]:
     """Return the smallest values for which the invariants leave a violation possible."""
-    from spn.proofs.progress import derive_condition
-    from spn.proofs.prover import Prover
-    from spn.proofs.smt import Solver, iterate_sizes
-
     get_condition = derive_condition if p.claim in PROGRESS else Prover.get_condition
     if search.provers:
         # The state equation excludes more sizes, but Z3 may give up on it.
@@ -93,8 +90,6 @@ def _list_suspects(search: SearchState, p: Property, limit: int) -> list[Size]:
 
 
 def _check_size(search: SearchState, p: Property, size: Size) -> Verdict:
-    from spn.proofs.prover import find_property
-
     # The first proof has already failed for the sizes that the provers suspect.
     techniques = ~Technique.FIRST_SMT if search.provers else ALL_TECHNIQUES
     try:

@@ -1,7 +1,5 @@
 """The proofs of a model's properties as one SMT-LIB script."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from spn.core import budget

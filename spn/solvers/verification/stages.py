@@ -3,8 +3,6 @@
 :mod:`spn.solvers.verification.verdicts` runs them, and defines the terms.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection
 from functools import partial

@@ -1,7 +1,5 @@
 """A run that applies an old gradient."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterator, Set
 

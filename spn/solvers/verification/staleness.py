@@ -4,8 +4,6 @@ A net that counts the staleness turns the limit into a condition on markings. If
 are under way at once, that count is only an upper bound, but a simulation can still refute the limit.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from dataclasses import replace
@@ -25,6 +23,8 @@ from spn.routes.gradients.paths import Gradients, Route
 from spn.routes.gradients.stamps import has_levels_of_updates
 from spn.solvers.verification.properties import get_count, perturb_delays
 from spn.statespace.properties import COMPILE_WORK, Exploration, Findings, Pending
+lazy from spn.simulation.control import Control
+lazy from spn.simulation.estimators.staleness import sample_staleness
 
 SAMPLING_WORK = 50_000  # for the firings of one run
 
@@ -100,9 +100,6 @@ def sample_own_staleness(net: Net) -> Floats:
     The simulator rounds some constant delays, which could change the winner of a tie. The run is
     then made with slightly longer and with slightly shorter delays, and the milder one counts.
     """
-    from spn.simulation.control import Control
-    from spn.simulation.estimators.staleness import sample_staleness
-
     inexact = frozenset(clockwork(net).inexact)
     variants = [perturb_delays(net, inexact, sign) for sign in (1, -1)] if inexact else [net]
     samples = []

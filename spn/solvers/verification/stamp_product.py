@@ -4,8 +4,6 @@ A node of this *product* is a marking together with the positions of the stamp. 
 the staleness is the number of updates on a path from the read to the application.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cached_property
 from typing import NamedTuple

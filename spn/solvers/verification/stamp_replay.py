@@ -1,7 +1,5 @@
 """Replays a run with all its stamps, to confirm that a gradient gets as old as a path claims."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from typing import Any

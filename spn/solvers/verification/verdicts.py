@@ -23,8 +23,6 @@ Terms:
   it has used its share, so the outcome does not depend on the machine's speed.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Sequence

@@ -7,8 +7,6 @@ transitions that cannot tell the merged counts apart, which :func:`find_hidden_c
 choice of the caps affects only how much can be decided.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace

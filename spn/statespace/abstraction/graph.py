@@ -1,7 +1,5 @@
 """An abstract graph, and which of its paths are runs of the net."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import field, replace
 from functools import cached_property

@@ -6,8 +6,6 @@ stages then have time to end in between, whatever their delays, and nobody sees 
 do. One other clock may run too, provided that it is the next to expire.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The order of arrival in a queue that several places with ``order fifo`` form."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

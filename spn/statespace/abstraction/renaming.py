@@ -1,7 +1,5 @@
 """Who has become who, when a firing is followed by sorting the workers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from functools import cache
 

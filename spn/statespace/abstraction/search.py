@@ -1,7 +1,5 @@
 """Explore the abstractions of a net, from the coarsest to the finest."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Set
 from contextlib import suppress

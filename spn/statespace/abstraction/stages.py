@@ -9,8 +9,6 @@ is still a run of the untimed net.
 The argument needs a single job in each *stretch* of stages, which the caller must check.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Set
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Paths in an abstract graph, and the runs of the net for which they stand."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import numpy as np

@@ -1,7 +1,5 @@
 """All warnings and questions about a valid net."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import field, replace

@@ -1,7 +1,5 @@
 """Question W0310, for a firing that moves a token without saying which clocks should end."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import islice
 

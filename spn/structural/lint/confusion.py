@@ -1,7 +1,5 @@
 """Question W0305, about immediate transitions whose order of firing decides a conflict."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set

@@ -1,7 +1,5 @@
 """Warnings about places that are never marked, and transitions that never fire."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Set
 
 from spn.core.errors import Diagnostic, Severity

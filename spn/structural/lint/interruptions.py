@@ -4,8 +4,6 @@ The arcs of these nets have two natural readings. Age replacement and block repl
 arcs, for example, and so have a watchdog and a periodic inspection.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set

@@ -1,7 +1,5 @@
 """Question W0308, about steps that mix the values of a ``joint`` or ``shared`` distribution."""
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Iterator, Sequence

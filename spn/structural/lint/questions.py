@@ -1,7 +1,5 @@
 """The wording of questions: their answers, the copies of one question, and their form in Python."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace

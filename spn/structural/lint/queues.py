@@ -1,7 +1,5 @@
 """Questions about the order in which waiting tokens are served, and its description."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from itertools import islice, product

@@ -1,7 +1,5 @@
 """Questions about how many clocks run at once: of one transition, of twins, or on one resource."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from spn.core.distributions.deterministic import Deterministic

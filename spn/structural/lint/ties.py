@@ -1,7 +1,5 @@
 """Questions about ties between timed transitions, and about the clauses that break them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from spn.core.distributions.deterministic import Deterministic

@@ -1,7 +1,5 @@
 """Errors about timers and ``order lifo`` that only invariants can show or rule out."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import combinations

@@ -6,8 +6,6 @@ markings lie thousands of firings away, such as the second of two full batches. 
 either search, so a rare event is as likely as any other.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -15,7 +13,8 @@ from contextlib import suppress
 from dataclasses import replace
 from fractions import Fraction
 from itertools import cycle, islice
-from typing import TYPE_CHECKING
+
+lazy import numpy as np
 
 from spn.core import budget
 from spn.core.distributions.exponential import Exponential
@@ -30,9 +29,9 @@ from spn.core.net.components import map_expressions
 from spn.core.net.folding import Aggregate
 from spn.core.net.model import Marking, Memory, Net, Timed, Transition, initial_marking
 from spn.core.net.names import get_array
-
-if TYPE_CHECKING:
-    from spn.core.compiled import CompiledNet
+lazy from spn import kernels
+lazy from spn.core.compiled import CompiledNet, compile_net
+lazy from spn.core.distributions.random import seeded
 
 MAX_STEPS = 20_000  # transitions examined per search
 TRIAL_FIRINGS = 100_000
@@ -141,19 +140,12 @@ def _stress(t: Transition, factor: Fraction) -> Transition:
 
 
 def _compile(net: Net, rewards: Iterable[Reward]) -> CompiledNet:
-    from spn.core.compiled import compile_net  # It is slow to import, and most nets need no run.
-
     with budget.uncounted():
         return compile_net(net, list(rewards))
 
 
 def _run(compiled: CompiledNet, rates: list[float] | None, seed: int) -> tuple[list[float], int]:
     """Return what each reward earns in one run, and its firings. `rates` replace the delays."""
-    import numpy as np
-
-    from spn import kernels
-    from spn.core.distributions.random import seeded
-
     run = kernels.Trajectory(compiled.tables, rates, TRIAL_FIRINGS)
     run.set_streams([seeded(np.random.SeedSequence(seed))])
     run.limit_firings_at_instant(TRIAL_FIRINGS)
@@ -167,8 +159,6 @@ def _run(compiled: CompiledNet, rates: list[float] | None, seed: int) -> tuple[l
 
 def _draw_rates(arrays: Sequence[str]) -> Iterator[list[float]]:
     """Yield rates in opposite pairs, so that each array is faster than any other in some trial."""
-    import numpy as np
-
     index = index_items(dict.fromkeys(arrays))
     rng = np.random.default_rng(0)
     for ratio in islice(cycle(RATE_RATIOS), MAX_TRIALS // 2):

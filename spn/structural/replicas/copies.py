@@ -1,7 +1,5 @@
 """Copies of the representatives of a folded net; see :mod:`spn.core.net.folding`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any

@@ -12,8 +12,6 @@ that the replicas are interchangeable. :mod:`spn.structural.replicas.tokens` add
 clocks that are not exponential, and rewrites the measures.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace

@@ -9,8 +9,6 @@ References
 G. Berthelot, Transformations and decompositions of nets, LNCS 254, 1987 (agglomeration).
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress

@@ -12,8 +12,6 @@ That is not true of first passages and quantiles, so a replica that they name is
 class.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress

@@ -5,8 +5,6 @@ adding 1 to every worker's index maps the net onto itself, they all have the sam
 sgd/ad_psgd.spn, odd and even workers differ, and adding 2 does so.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable

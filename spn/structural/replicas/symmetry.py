@@ -7,8 +7,6 @@ nested, as are the sites of a hierarchy and the workers of each site. The blocks
 be rotated. The initial marking is ignored, since it only says where the runs begin.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence

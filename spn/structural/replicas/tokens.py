@@ -5,8 +5,6 @@ A token cannot carry a running clock to another place. A delay that is not expon
 requires that nothing else happens to its replica meanwhile, except that the work is cancelled.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace

@@ -5,8 +5,6 @@ transition changes replicas while their clocks run. An equivalent net lets each 
 round modulo k + 1, and keeps the credits and completions of each such round in shared places.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from spn.core.expr.nodes import Tokens, as_node, equal, places_of

@@ -5,8 +5,6 @@ likelihood, and are split on a logarithmic grid so that none spans a gap in the 
 represented by its mean, which preserves the sample mean.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from spn.core.arrays import Flags, Floats, Ints

@@ -7,11 +7,11 @@ likelihood is unbounded, so the support is the sample range extended by range / 
 side, and the shapes are found by Newton's method.
 """
 
-from __future__ import annotations
-
 import math
 
 import numpy as np
+lazy from scipy.optimize import brentq, minimize
+lazy from scipy.special import digamma, polygamma
 
 from spn.core.arrays import Floats, sum_tails
 from spn.core.distributions.beta import LEAST, Beta
@@ -47,8 +47,6 @@ def normal(x: Floats) -> TruncatedNormal:
 
 def truncated_normal_from_moments(mean: float, sd: float) -> TruncatedNormal:
     """Find the normal distribution with these moments after truncation at 0 (cv < 1)."""
-    from scipy.optimize import brentq
-
     cv = sd / mean
     if cv < 0.1:  # truncation at ten standard deviations is below rounding error
         return TruncatedNormal(mu=mean, sigma=sd)
@@ -69,8 +67,6 @@ def _cv_of(z: float) -> float:
 
 def triangular(x: Floats, precision: float = 1e-7) -> Triangular:
     """Fit a triangular distribution to within ``precision`` in log-likelihood."""
-    from scipy.optimize import minimize
-
     _require_variation(x)
     groups = bin_durations(x, GROUPS)
     first = float(groups.values[0])
@@ -144,8 +140,6 @@ def _beta_shapes(
     log_mean: float, log_rest: float, mean: float, variance: float
 ) -> tuple[float, float]:
     """Solve the beta likelihood equations by Newton's method from the moment estimates."""
-    from scipy.special import digamma, polygamma
-
     common = mean * (1 - mean) / variance - 1
     a = max(mean * common, LEAST)
     b = max((1 - mean) * common, LEAST)

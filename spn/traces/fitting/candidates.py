@@ -1,7 +1,5 @@
 """Scoring of fitted families, and the choice among them."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import fields

@@ -6,12 +6,11 @@ chapter 3). The exponential rate has a closed form, and the mixtures use their E
 other likelihoods are maximised numerically, on binned durations.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 
 import numpy as np
+lazy from scipy.optimize import minimize
 
 from spn.core.arrays import Flags, Floats
 from spn.core.distributions.base import Distribution
@@ -182,7 +181,6 @@ def _binned_likelihood(distribution: Distribution, groups: Groups) -> float:
 
 def _maximise[D: Distribution](build: Callable[..., D], groups: Groups, *start: float) -> D:
     """Maximise the likelihood over the positive arguments of `build`."""
-    from scipy.optimize import minimize
 
     # Logarithms of ratios make the search the same for microseconds as for hours.
     def build_at(logs: Floats) -> D:

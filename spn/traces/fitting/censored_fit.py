@@ -3,8 +3,6 @@
 :mod:`spn.traces.fitting.censored` has the estimators.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Validation of samples, with warnings about zeros, outliers and dependence."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import Any

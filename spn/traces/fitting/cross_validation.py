@@ -1,7 +1,5 @@
 """Cross-validated log-likelihood of a distribution family."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from spn.core import budget

@@ -1,10 +1,9 @@
 """Log-densities and log-survival functions that remain accurate in the tails."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np
+lazy from scipy.special import gammaincc, log_ndtr
 
 from spn.core import budget
 from spn.core.arrays import ArrayFunction, Flags, Floats, Ints
@@ -120,12 +119,8 @@ def log_survival(distribution: Distribution, x: Floats) -> Floats:
         case Weibull(shape=shape, scale=scale):
             return -((x / scale) ** shape)
         case Lognormal(mu=mu, sigma=sigma):
-            from scipy.special import log_ndtr
-
             return log_ndtr((mu - np.log(x)) / sigma)
         case Gamma() | Erlang():
-            from scipy.special import gammaincc
-
             shape, scale = (
                 (distribution.shape, distribution.scale)
                 if isinstance(distribution, Gamma)

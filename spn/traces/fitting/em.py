@@ -4,8 +4,6 @@ A plain EM step is used whenever extrapolation does not increase the likelihood.
 Roland, Scand. J. Statist. 35 (2008) 335, doi:10.1111/j.1467-9469.2007.00585.x.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

@@ -5,12 +5,11 @@ solves its monotone profile equation. The hyperexponential fit uses EM with squa
 (Varadhan and Roland 2008, doi:10.1111/j.1467-9469.2007.00585.x).
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 
 import numpy as np
+lazy from scipy.special import digamma, polygamma
 
 from spn.core import budget
 from spn.core.arrays import ArrayFunction, Floats
@@ -142,8 +141,6 @@ def _log_gap(x: Floats, mean: float, weights: Floats | None = None) -> float:
 
 def _gamma_shape(gap: float) -> float:
     """Solve ln(k) - digamma(k) = gap for k."""
-    from scipy.special import digamma, polygamma
-
     if gap <= 0.5 / MAX_SHAPE:
         raise FitError("all durations are equal, to rounding")
     k = (3 - gap + math.sqrt((gap - 3) ** 2 + 24 * gap)) / (12 * gap)

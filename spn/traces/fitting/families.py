@@ -5,8 +5,6 @@ support is two, because it adds two degrees of freedom to the likelihood-ratio s
 (R. V. Hogg, On the distribution of the likelihood ratio, Ann. Math. Statist. 27 (1956) 529).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

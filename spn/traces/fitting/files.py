@@ -1,7 +1,5 @@
 """Fitting from files with a cache, for ``fit(...)`` in models and for ``spn fit``."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from pathlib import Path
 from typing import Any

@@ -6,8 +6,6 @@ drawn from the fit, rounded like the data and refitted (Stute, Gonzalez Manteiga
 Quindimil, Metrika 40 (1993) 243).
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 

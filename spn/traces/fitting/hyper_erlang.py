@@ -11,13 +11,12 @@ A. Thuemmler, P. Buchholz, M. Telek, A novel approach for phase-type fitting wit
 IEEE Trans. Dependable Secure Comput. 3 (2006) 245, doi:10.1109/TDSC.2006.27.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from itertools import product
 
 import numpy as np
+lazy from scipy.special import gammaincc, gammaln
 
 from spn.core import budget
 from spn.core.arrays import Flags, Floats, Ints
@@ -121,8 +120,6 @@ def _screen_partitions(groups: Groups, orders: Floats) -> tuple[Floats, Floats, 
 
     Each branch is initialised from an equal share of the sorted sample.
     """
-    from scipy.special import gammaln
-
     x = groups.values
     w = groups.weights / groups.n
     share = slice_sample(groups, orders.shape[1])
@@ -163,8 +160,6 @@ def _censor(log_f: Floats, groups: Groups, log_p: Floats, orders: Floats, rates:
     ``log_f`` (..., branches, bins) holds the logarithms of probability times density, and the
     parameters have the shape (..., branches). Returns the mean residual lives in those columns.
     """
-    from scipy.special import gammaincc
-
     censored = log_f[..., groups.n_complete :]
     if not groups.n_censored:
         return censored

@@ -4,8 +4,6 @@ Beyond a timeout, the data give only the number of durations. A component that l
 same likelihood wherever it is placed, so its estimate is arbitrary.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import numpy as np

@@ -1,10 +1,9 @@
 """Tests for serial dependence, and block resampling of dependent data."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np
+lazy from scipy.special import bdtrc, chdtrc
 
 from spn.core.arrays import Floats, Ints
 from spn.core.immutable import immutable
@@ -71,8 +70,6 @@ def independence(x: Floats, lags: int = LAGS) -> Independence | None:
     lags = min(lags, n // 4)
     if n < MIN_SAMPLE_SIZE or np.ptp(x) == 0:
         return None
-    from scipy.special import chdtrc
-
     _, index, counts = np.unique(x, return_inverse=True, return_counts=True)
     ranks = (np.cumsum(counts) - (counts - 1) / 2)[index]
     # Rare episodes of long durations hardly move the ranks, but they dominate the mean.
@@ -98,8 +95,6 @@ def independence(x: Floats, lags: int = LAGS) -> Independence | None:
 
 def _has_episodes(x: Floats) -> bool:
     """Return whether the longest 5 % follow each other more often than by chance, at level 1e-4."""
-    from scipy.special import bdtrc
-
     is_long = x > np.quantile(x, 0.95)
     pairs = int((is_long[1:] & is_long[:-1]).sum())
     return pairs > 0 and bool(bdtrc(pairs - 1, is_long.sum(), is_long.mean()) < 1e-4)

@@ -1,7 +1,5 @@
 """Selection of the durations to fit from a trace, a file or a data frame."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from contextlib import suppress

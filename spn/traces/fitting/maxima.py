@@ -4,8 +4,6 @@ Throughput depends on the mean duration, and a barrier of k workers on the expec
 durations. Maximum likelihood preserves neither.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from typing import Any

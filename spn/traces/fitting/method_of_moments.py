@@ -7,10 +7,10 @@ Most families have closed forms. SciPy fits the shifted Weibull distribution, wh
 location of 0, SciPy's Weibull fit matches the skewness instead of the mean, so it is not used then.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
+
+lazy from scipy.stats import weibull_min
 
 from spn.core.arrays import Floats
 from spn.core.distributions.base import Distribution
@@ -137,8 +137,6 @@ def _shifted_lognormal(s: Sample) -> Distribution:
 
 
 def _shifted_weibull(s: Sample) -> Distribution:
-    from scipy.stats import weibull_min  # The import takes more than a second.
-
     try:
         shape, _, scale = weibull_min.fit(s.durations, method="MM")
     except ValueError:

@@ -6,12 +6,11 @@ A right-censored duration enters with the moments of each component beyond it (D
 Rubin, J. Roy. Statist. Soc. B 39 (1977) 1).
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 
 import numpy as np
+lazy from scipy.special import log_ndtr
 
 from spn.core.arrays import Flags, Floats
 from spn.core.distributions.base import Distribution
@@ -21,6 +20,7 @@ from spn.traces.fitting.binning import Groups, bin_durations, full_sample, slice
 from spn.traces.fitting.em import TOLERANCE, ascend, assign_weights, refit_limits
 from spn.traces.fitting.errors import FitError
 from spn.traces.fitting.identifiability import MIN_COUNT, find_determined
+lazy from spn.traces.fitting.hyper_erlang import penalty
 
 MAX_COMPONENTS = 3
 FINE = 2000
@@ -41,8 +41,6 @@ def mixed_lognormal(
 
     ``cut`` marks the right-censored durations.
     """
-    from spn.traces.fitting.hyper_erlang import penalty
-
     complete = x if cut is None else x[~cut]
     if len(complete) < 10 * 2 or np.ptp(complete) == 0:
         raise FitError("a mixture needs at least 20 complete durations that differ")
@@ -110,8 +108,6 @@ def _initial_guesses(groups: Groups, m: int) -> list[Floats]:
 def _run_em(
     groups: Groups, start: Floats, cycles: int = 200, tolerance: float = TOLERANCE
 ) -> tuple[Floats, float]:
-    from scipy.special import log_ndtr
-
     y = groups.values
     censored = np.s_[:, groups.n_complete :]
     m = start.shape[1]

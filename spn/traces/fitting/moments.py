@@ -1,7 +1,5 @@
 """Phase-type distributions with a given mean and coefficient of variation."""
 
-from __future__ import annotations
-
 import math
 
 from spn.core.distributions.base import Distribution

@@ -1,7 +1,5 @@
 """The options of a fit, and their validation."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from numbers import Integral
 

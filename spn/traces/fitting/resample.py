@@ -1,7 +1,5 @@
 """Bootstrap estimates of the uncertainty of fitted parameters."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import fields
@@ -23,6 +21,7 @@ from spn.traces.fitting.method_of_moments import by_moments
 from spn.traces.fitting.options import NOT_BY_LIKELIHOOD
 from spn.traces.fitting.result import Fit
 from spn.traces.fitting.select import fit
+lazy from spn.core.distributions.mixture import Mixture
 
 REPLICATES = 200
 MAX_FAILURE_FRACTION = 0.1
@@ -200,8 +199,6 @@ def refit_sample(fitted: Fit, x: Floats, cut: Flags | None = None) -> Distributi
     `cut` marks the censored durations. Zeros are dropped unless the original fit has a point mass
     at zero.
     """
-    from spn.core.distributions.mixture import Mixture
-
     cut = np.zeros(len(x), dtype=bool) if cut is None else cut
     positive = x > 0
     if not fitted.zeros:

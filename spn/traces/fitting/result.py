@@ -1,7 +1,5 @@
 """Result types for distribution fitting."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 from dataclasses import asdict, field

@@ -1,7 +1,5 @@
 """Fitting a distribution to durations and choosing its family."""
 
-from __future__ import annotations
-
 import inspect
 import math
 import os

@@ -10,12 +10,11 @@ of the fitted tail. A tied minimum indicates rounding, so the gap is then at lea
 distance to the next value.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 
 import numpy as np
+lazy from scipy.optimize import minimize_scalar
 
 from spn.core import budget
 from spn.core.arrays import Floats
@@ -95,8 +94,6 @@ def _consistent_gap(x: Floats, tail: Tail, gap: float) -> float:
 
 def _best_gap(x: Floats, tail: Tail, low: float, high: float) -> float:
     """Maximise the profile likelihood over the log-gap by a grid scan and a local search."""
-    from scipy.optimize import minimize_scalar
-
     groups = bin_durations(x, GROUPS)
     minimum = float(groups.values[0])
 

@@ -5,8 +5,6 @@ distribution with the same mean and variance. By the law of total variance, the 
 both sample moments. Cells that would extend below 0 are halved; constant cells become point masses.
 """
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

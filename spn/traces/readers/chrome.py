@@ -8,8 +8,6 @@ of host ranges (``gpu_user_annotation``) are skipped.
 References: "Trace Event Format", Google; https://github.com/pytorch/kineto.
 """
 
-from __future__ import annotations
-
 import math
 from array import array
 from collections.abc import Callable, Sequence

@@ -7,8 +7,6 @@ Schemas: https://github.com/mlcommons/chakra (schema/protobuf/et_def.proto) and
 https://github.com/facebookresearch/param (et_replay).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field

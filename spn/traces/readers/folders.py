@@ -1,7 +1,5 @@
 """The choice of the files that a folder stands for."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The collectives of the XLA programs in a profile, from a subset of xla/service/hlo.proto."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator

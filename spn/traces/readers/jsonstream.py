@@ -5,8 +5,6 @@ scanner handles input that orjson rejects. This is as fast as parsing the entire
 memory use is bounded by the window.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

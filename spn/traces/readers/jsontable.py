@@ -1,7 +1,5 @@
 """Reader for JSON Lines and JSON arrays of records, with the same columns as CSV tables."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from itertools import chain, islice

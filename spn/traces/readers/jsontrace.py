@@ -1,7 +1,5 @@
 """Dispatch of JSON traces to a reader, based on the name of the event array."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol

@@ -1,7 +1,5 @@
 """Progress bars: which of them shows the training, and the time of an epoch without validation."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from itertools import pairwise
 from statistics import median

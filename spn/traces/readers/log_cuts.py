@@ -3,8 +3,6 @@
 The evidence is an intact line of the same log that has the wording of the joined pieces.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """What a training log states besides its step times: the batch, the devices and the pauses."""
 
-from __future__ import annotations
-
 import math
 import re
 from dataclasses import dataclass, field

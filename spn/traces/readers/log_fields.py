@@ -1,7 +1,5 @@
 """Splitting of a line of a log into named numbers, such as ``loss 2.3``, ``dt=40ms``, ``2 it/s``."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from functools import lru_cache

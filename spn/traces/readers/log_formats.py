@@ -1,7 +1,5 @@
 """Matching of one line of a training log: a known format, the user's pattern, or named numbers."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator

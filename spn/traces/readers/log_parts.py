@@ -1,7 +1,5 @@
 """The timers of parts of a step in a log or table: the data loader, the optimizer and communication."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections import defaultdict

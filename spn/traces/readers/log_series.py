@@ -1,7 +1,5 @@
 """Step times from the lines of one timer of a log, and the choice among several timers."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from itertools import groupby

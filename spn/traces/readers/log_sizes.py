@@ -1,7 +1,5 @@
 """The number of devices in a logged run, from lines such as ``world size: 8``."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Collection, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The lines that a training script printed, without what terminals and containers have added."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator

@@ -4,8 +4,6 @@ Lines of equal length are common in logs, so length alone shows no wrapping. A l
 by one that does not begin as the log's lines do, and only if the log shows further evidence.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence

@@ -3,8 +3,6 @@
 The lines of one timer and rank form a series. Only the series of the training steps is read.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections import defaultdict

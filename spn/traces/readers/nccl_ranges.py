@@ -6,8 +6,6 @@ ranks of a communicator are stated only where it is created or destroyed. See ``
 and ``src/init.cc`` of https://github.com/NVIDIA/nccl.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 

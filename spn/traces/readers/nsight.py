@@ -6,8 +6,6 @@ Times are in nanoseconds. Columns missing from a schema version are treated as u
 See the SQLite schema in https://docs.nvidia.com/nsight-systems/UserGuide/.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import sqlite3

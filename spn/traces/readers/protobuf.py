@@ -5,14 +5,13 @@ their outermost records here, so that the complete records of a truncated file c
 See https://protobuf.dev/programming-guides/encoding/.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cached_property
 from typing import Any
 
 from google.protobuf.message import DecodeError, Message
 from google.protobuf.unknown_fields import UnknownFieldSet
+lazy from google.protobuf import descriptor_pb2, message_factory
 
 _LENGTH_DELIMITED = 2  # wire type
 
@@ -29,9 +28,6 @@ class Schema:
 
     @cached_property
     def _classes(self) -> dict[str, type[Message]]:
-        # These modules are slow to import, and PyTorch's traces do not need them.
-        from google.protobuf import descriptor_pb2, message_factory
-
         file = descriptor_pb2.FileDescriptorProto(name="schema.proto")
         for message_name, declarations in self._messages.items():
             message = file.message_type.add(name=message_name)

@@ -4,8 +4,6 @@ A recorded gradient may belong to an input or to a shard, some weights get no gr
 optimizer step may contain the whole pass.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from dataclasses import dataclass, field, replace

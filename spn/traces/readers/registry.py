@@ -1,7 +1,5 @@
 """Registry of trace formats, which are detected by content rather than file name."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from pathlib import Path

@@ -8,8 +8,6 @@ The schema is a subset of step_stats.proto, tensor_description.proto and
 allocation_description.proto in tensorflow/core/framework, and of protobuf/config.proto.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

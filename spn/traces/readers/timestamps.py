@@ -1,7 +1,5 @@
 """Timestamps in logs and tables, and the check of step times against them."""
 
-from __future__ import annotations
-
 import math
 import re
 from contextlib import suppress

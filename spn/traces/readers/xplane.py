@@ -6,8 +6,6 @@ or else those of a device's line ``Steps``.
 The schema is a subset of tsl/profiler/protobuf/xplane.proto.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

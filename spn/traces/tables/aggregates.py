@@ -1,7 +1,5 @@
 """Tables in which each row sums up many durations, as in the reports of Locust and JMeter."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

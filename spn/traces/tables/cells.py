@@ -3,8 +3,6 @@
 A single cell can be ambiguous, as 1,500 and 3:59 are. The rest of its column usually settles that.
 """
 
-from __future__ import annotations
-
 import math
 import re
 import unicodedata

@@ -1,7 +1,5 @@
 """The rows of a table whose durations were cut short, as the option ``censored`` or a status shows."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import replace

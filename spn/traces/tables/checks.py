@@ -1,7 +1,5 @@
 """Signs that the rows of a table are not equal samples of one duration."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The headings of a table: their names and units."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import field, replace

@@ -1,13 +1,12 @@
 """Conversion of columns of dates and times to nanoseconds since 1970."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from datetime import UTC, date, datetime, timedelta
 from functools import lru_cache
 
 import numpy as np
+lazy from dateutil.parser import parse
 
 from spn.core.arrays import Ints
 from spn.traces.errors import advise_option
@@ -188,8 +187,6 @@ def _parse_day(text: str, order: str) -> int:
             year += 1900 if year >= 69 else 2000  # as POSIX says
         day = date(year, fields["m"], fields["d"])
     elif classify(text) is Content.DATE:
-        from dateutil.parser import parse
-
         day = parse(text, dayfirst=True).date()
     else:
         raise ValueError(text)

@@ -4,8 +4,6 @@ Such a block may have any labels, as in Timeouts or SLA. It is found by one row 
 summary, and extends over the neighbours of that row that are unlike the data.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Sequence

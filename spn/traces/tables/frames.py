@@ -1,7 +1,5 @@
 """Tables in the DataFrames of pandas and in Parquet files, whose columns have types."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import timedelta
 from typing import Any

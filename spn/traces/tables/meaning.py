@@ -5,8 +5,6 @@ The option ``column`` makes that choice: it names a column, a difference such as
 can be read in several ways is asked about.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from enum import Enum, auto

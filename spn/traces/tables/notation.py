@@ -1,7 +1,5 @@
 """The ways in which a cell can state a number, a duration or a point in time."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable

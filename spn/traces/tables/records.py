@@ -1,7 +1,5 @@
 """Conversion of a table of durations or events to a trace."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

@@ -3,8 +3,6 @@
 The roles follow from the headings and the first rows.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import field, replace

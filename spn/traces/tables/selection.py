@@ -1,7 +1,5 @@
 """The choice of a table's rows by a condition, and the loading of its columns."""
 
-from __future__ import annotations
-
 import operator
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The headings and the rows of data of a table, without its title, notes and totals."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The steps of a table, from its step numbers and start times."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """Tables in text files: CSV with any usual separator, Markdown, and aligned columns."""
 
-from __future__ import annotations
-
 import csv
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Conversion of the cells that a table's meaning selects to durations."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The use of a table's total to tell whether the rows directly above it are data."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections import Counter

@@ -1,12 +1,18 @@
 """Tables in the workbooks of Excel and LibreOffice."""
 
-from __future__ import annotations
-
 import io
 import zipfile
 from collections.abc import Iterator
 from datetime import date, datetime, time, timedelta
 from typing import Any
+
+lazy from python_calamine import (
+    CalamineError,
+    CalamineWorkbook,
+    MergedCellsNotSupported,
+    SheetTypeEnum,
+    SheetVisibleEnum,
+)
 
 from spn.core.errors import DataError, make_error
 from spn.traces.errors import (
@@ -28,8 +34,6 @@ def open_sheet(source: Source, options: Options, report: Report) -> Sheet:
     Raises DataError if the workbook is damaged or too large (E0802), is empty (E0803), or has
     several such sheets (E0806).
     """
-    from python_calamine import CalamineError, CalamineWorkbook, SheetTypeEnum, SheetVisibleEnum
-
     stream = io.BytesIO(source.all())
     try:
         if source.head.startswith(b"PK"):
@@ -58,8 +62,6 @@ def open_sheet(source: Source, options: Options, report: Report) -> Sheet:
 
 def _read_grid(book: Any, name: str) -> list[list[Any]]:
     """Return the cells of a sheet. A label that is merged over rows of data belongs to each."""
-    from python_calamine import MergedCellsNotSupported
-
     try:
         sheet = book.get_sheet_by_name(name, load_merged_cells=True)
         merged = sheet.merged_cell_ranges

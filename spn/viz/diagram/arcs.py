@@ -1,7 +1,5 @@
 """The arcs between the nodes of an overview, with their weights and indices as written."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import chain

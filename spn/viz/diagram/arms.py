@@ -1,7 +1,5 @@
 """The arms of a net under the names of their statements; see :mod:`spn.core.net.timers`."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 

@@ -11,8 +11,6 @@ Nodes are HTML tables, because Graphviz reserves no space for ``xlabel``. For la
 replaced by cells sized by :mod:`spn.viz.diagram.metrics`, so the result is independent of fonts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from html import escape

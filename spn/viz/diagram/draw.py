@@ -1,7 +1,5 @@
 """Drawing of nets and reachability graphs as SVG, PNG, PDF, TikZ, DOT or Mermaid."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Iterator
@@ -9,7 +7,9 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Literal, cast
+from typing import Final, Literal, cast
+
+lazy import graphviz
 
 from spn.core.errors import (
     AnalysisError,
@@ -34,16 +34,29 @@ from spn.viz.diagram.model import Diagram, Notation, describe_net, drop_arrangem
 from spn.viz.diagram.overview import Overview
 from spn.viz.diagram.written import describe_overview
 from spn.viz.theme import theme_named
-
-if TYPE_CHECKING:
-    import graphviz
-
-    from spn.statespace.states import States
-    from spn.viz.diagram.layout import Layout
-    from spn.viz.diagram.readings import Solver
-    from spn.viz.diagram.scene import Scene
-    from spn.viz.diagram.schedule import Schedule
-    from spn.viz.diagram.stategraph import StateGraph
+lazy from spn.statespace.states import States
+lazy from spn.viz.diagram.gantt import append_gantt
+lazy from spn.viz.diagram.grid import arrange
+lazy from spn.viz.diagram.imported import describe_imported, draw_at_positions
+lazy from spn.viz.diagram.layout import MAX_WIDTH, MIN_SCALE, Layout, compute_layout
+lazy from spn.viz.diagram.mermaid import to_mermaid
+lazy from spn.viz.diagram.overlay import with_results, with_route
+lazy from spn.viz.diagram.pinned import PAGE_WIDTH, count_contacts, pin_layout
+lazy from spn.viz.diagram.placement import find_overlaps, place_labels
+lazy from spn.viz.diagram.raster import to_picture
+lazy from spn.viz.diagram.readings import Solver
+lazy from spn.viz.diagram.scene import LEGEND_HEIGHT, Scene, build_scene
+lazy from spn.viz.diagram.schedule import Schedule, record_schedule
+lazy from spn.viz.diagram.stategraph import (
+    StateGraph,
+    state_graph,
+    states_graphviz,
+    states_mermaid,
+    states_scene,
+)
+lazy from spn.viz.diagram.svg import to_svg
+lazy from spn.viz.diagram.tikz import to_tikz
+lazy from spn.viz.diagram.wrap import list_wrappings
 
 Format = Literal["svg", "png", "pdf", "dot", "tikz", "mermaid"]
 FORMATS: Final = ("svg", "png", "pdf", "dot", "tikz", "mermaid")
@@ -96,16 +109,11 @@ class Drawing:
 
     def _build_scene(self) -> Scene:
         if not isinstance(self.diagram, Diagram):
-            from spn.viz.diagram.stategraph import states_scene
-
             return states_scene(self.diagram)
         if self.layout:
             return _fill_layout(self.diagram, self.layout)
         if self.schedule is None:
             return _lay_out(self.diagram, self.width)
-        from spn.viz.diagram.gantt import append_gantt
-        from spn.viz.diagram.scene import Scene
-
         empty = Scene(0, 0, self.diagram.title, f"A Gantt chart. {self.schedule.title}", ())
         return append_gantt(_lay_out(self.diagram) if self.diagram.nodes else empty, self.schedule)
 
@@ -123,8 +131,6 @@ class Drawing:
         """Return the diagram as a new ``graphviz.Digraph`` that the caller may modify."""
         self._require_graph()
         if not isinstance(self.diagram, Diagram):
-            from spn.viz.diagram.stategraph import states_graphviz
-
             return states_graphviz(self.diagram, theme_named(self.theme))
         return to_graphviz(self.diagram, theme_named(self.theme))
 
@@ -133,11 +139,7 @@ class Drawing:
         """The text of a Mermaid flowchart."""
         self._require_graph()
         if not isinstance(self.diagram, Diagram):
-            from spn.viz.diagram.stategraph import states_mermaid
-
             return states_mermaid(self.diagram)
-        from spn.viz.diagram.mermaid import to_mermaid
-
         return to_mermaid(self.diagram, theme_named(self.theme))
 
     def svg(self, prefix: str = "") -> str:
@@ -148,8 +150,6 @@ class Drawing:
         and boxes list all names in ``data-members``, in backquotes if they contain a space. IDs come from
         :func:`spn.viz.diagram.scene.format_id`.
         """
-        from spn.viz.diagram.svg import to_svg
-
         return to_svg(
             self.scene, theme_named(self.theme), follows_viewer=self.theme == "auto", prefix=prefix
         )
@@ -164,13 +164,9 @@ class Drawing:
             case "svg":
                 return self.svg().encode()
             case "tikz":
-                from spn.viz.diagram.tikz import to_tikz
-
                 return to_tikz(self.scene, theme_named(self.theme)).encode()
             case "mermaid":
                 return self.mermaid.encode()
-        from spn.viz.diagram.raster import to_picture
-
         return to_picture(self.scene, form, theme_named(self.theme))
 
     def save(self, path: StrPath, form: str | None = None) -> None:
@@ -186,9 +182,6 @@ class Drawing:
 
 def list_layouts(diagram: Diagram) -> Iterator[Layout]:
     """Yield the layouts of a net, from the widest to the narrowest. A closed net has only one."""
-    from spn.viz.diagram.layout import compute_layout
-    from spn.viz.diagram.wrap import list_wrappings
-
     if diagram.centres or diagram.cycle:
         layout = _lay_out(diagram).layout
         assert layout
@@ -199,9 +192,6 @@ def list_layouts(diagram: Diagram) -> Iterator[Layout]:
 
 def _fill_layout(diagram: Diagram, layout: Layout) -> Scene:
     """Draw a diagram at given positions, in the same size with and without a legend."""
-    from spn.viz.diagram.placement import place_labels
-    from spn.viz.diagram.scene import LEGEND_HEIGHT, build_scene
-
     if not layout.texts:
         diagram = drop_arrangement(diagram)
     scene = place_labels(build_scene(diagram, layout))
@@ -209,15 +199,7 @@ def _fill_layout(diagram: Diagram, layout: Layout) -> Scene:
 
 
 def _lay_out(diagram: Diagram, width: float | None = None) -> Scene:
-    from spn.viz.diagram.grid import arrange
-    from spn.viz.diagram.layout import MAX_WIDTH, MIN_SCALE
-    from spn.viz.diagram.pinned import PAGE_WIDTH, count_contacts, pin_layout
-    from spn.viz.diagram.placement import find_overlaps, place_labels
-    from spn.viz.diagram.scene import build_scene
-
     if diagram.centres:
-        from spn.viz.diagram.imported import draw_at_positions
-
         return draw_at_positions(diagram)
     if not diagram.cycle:
         for layout in list_layouts(diagram):
@@ -365,20 +347,14 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
         _reject("in a reachability graph", open=opened, gantt=gantt, route=route, notation=notation)
         drawing = Drawing(_describe_states(subject), theme)
     elif gantt:
-        from spn.viz.diagram.schedule import record_schedule
-
         schedule = record_schedule(subject, 1 if seed is None else seed, horizon, steady=steady)
         drawing = Drawing(Diagram(subject.name, subject.doc, (), ()), theme, schedule)
     else:
         diagram = _describe_model(subject, opened, values, unfold, positions, results, notation)
         if route:
-            from spn.viz.diagram.overlay import with_route
-
             diagram = with_route(diagram, subject)
         drawing = Drawing(diagram, theme)
         if gantt is None and "pipeline" in subject.traits and not (unfold or results):
-            from spn.viz.diagram.schedule import record_schedule
-
             with suppress(AnalysisError, OpenQuestionError):  # The net is still worth seeing.
                 schedule = record_schedule(subject, max_workers=MAX_STAGES)
                 drawing = replace(drawing, schedule=schedule)
@@ -433,8 +409,6 @@ def _describe_model(
             outline = None
             notation = notation or "boxes"
     if _follows_figures(model, unfold):
-        from spn.viz.diagram.imported import describe_imported
-
         _reject("in an imported net", open=set(opened) - {"all"})
         content = describe_imported(model, notation, positions=positions)
     elif outline is None:
@@ -453,21 +427,15 @@ def _describe_model(
         content = replace(describe_overview(overview, net.unfold(), notation), title=model.name)
     if results is None:
         return content
-    from spn.viz.diagram.overlay import with_results
-
     return with_results(content, model, results)
 
 
 def _describe_states(subject: object) -> StateGraph:
-    from spn.statespace.states import States
-
     if not isinstance(subject, States):
         raise TypeError(
             "a path, a Model (from spn.load), a Net or its States can be drawn, "
             f"not {type(subject).__name__}"
         )
-    from spn.viz.diagram.stategraph import state_graph
-
     return state_graph(subject)
 
 

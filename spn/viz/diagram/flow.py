@@ -15,8 +15,6 @@ Only the diagram is examined, because an overview is drawn without building the 
 :mod:`spn.routes.jobs.route` does not apply, which also needs to be told where jobs end.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from collections import Counter, defaultdict

@@ -5,8 +5,6 @@ back on itself until its aspect ratio is reasonable. Places get even columns and
 ones, so every arc changes column and every turn is at a place.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The shapes of a Gantt chart."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace

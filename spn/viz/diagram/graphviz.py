@@ -1,7 +1,5 @@
 """Graph layout with the Graphviz library in ``pygraphviz``, or the ``dot`` program as a fallback."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -5,8 +5,6 @@ rows below those. Simulated annealing with a fixed seed then looks for cells in 
 short, run along the grid and do not cross.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Iterator, Sequence

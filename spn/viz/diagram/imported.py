@@ -4,8 +4,6 @@ The positions keep their proportions. They are only scaled, since our labels hav
 those of the author's tool.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Node annotations: a short form of the distribution and any non-default attributes."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterable, Mapping

@@ -4,8 +4,6 @@ Graphviz receives only sizes, so layouts do not depend on the installed fonts. C
 points (1/72 inch), with the origin at the upper left.
 """
 
-from __future__ import annotations
-
 import cmath
 import json
 import math

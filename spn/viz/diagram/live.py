@@ -4,8 +4,6 @@ The net is laid out with a placeholder wherever a result will be, and that layou
 without results. A file does not need this room, and is laid out for the labels that it has.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

@@ -3,8 +3,6 @@
 Mermaid has no Petri net shapes, so transitions are plain boxes and tokens are a row of dots.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final

@@ -3,8 +3,6 @@
 Widths are those of Helvetica, Arial and Liberation Sans, plus a margin for wider fonts.
 """
 
-from __future__ import annotations
-
 import unicodedata
 from typing import Final
 

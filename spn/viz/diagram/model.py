@@ -4,8 +4,6 @@ A *plate* frame encloses the nodes of one worker, as in graphical models. A *com
 encloses an instance, and a *link* frame the transfers that share a link.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence

@@ -5,8 +5,6 @@
 colour of a queue shows the tokens that wait, a halo shows utilisation, and arc width shows throughput.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import replace

@@ -6,8 +6,6 @@ instances. Its steps in series are fused, and every other instance is closed int
 nothing is fused.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field

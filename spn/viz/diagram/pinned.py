@@ -4,8 +4,6 @@ Rows and columns are only as far apart as their nodes and labels require. Arcs a
 slanted ones with nothing in their way, are straight.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

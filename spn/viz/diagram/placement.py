@@ -25,8 +25,6 @@ Lengths are in points, and y grows downwards. An array of n boxes has shape (4, 
 top, right and bottom.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -8,8 +8,6 @@ provably equal. They share one measure, their mean, which has the least noise an
 All expressions here therefore name the nodes of the folded net, if there is one.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace

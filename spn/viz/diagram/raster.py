@@ -1,12 +1,18 @@
 """Rendering of diagrams as PNG or PDF with matplotlib. PDF text remains selectable."""
 
-from __future__ import annotations
-
 import io
 import math
 import warnings
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import Any, Final, Literal
+
+lazy from matplotlib import patches, rc_context
+lazy from matplotlib.axes import Axes
+lazy from matplotlib.backends.backend_agg import FigureCanvasAgg
+lazy from matplotlib.figure import Figure
+lazy from matplotlib.font_manager import FontProperties
+lazy from matplotlib.path import Path
+lazy from matplotlib.textpath import text_to_path
 
 from spn.viz.diagram.metrics import text_width
 from spn.viz.diagram.scene import (
@@ -22,9 +28,6 @@ from spn.viz.diagram.scene import (
 from spn.viz.fonts import families, missing_glyphs
 from spn.viz.theme import LIGHT, Theme
 
-if TYPE_CHECKING:
-    from matplotlib.axes import Axes
-
 RESOLUTION: Final = 192  # dpi
 MIN_RESOLUTION: Final = 96  # dpi needed for legible text
 MAX_SIDE: Final = 4_000  # pixels, unless text would become illegible
@@ -34,10 +37,6 @@ FONT_SCALE: Final = 0.88  # the font of matplotlib is wider than Helvetica
 
 def to_picture(scene: Scene, form: Literal["png", "pdf"], theme: Theme = LIGHT) -> bytes:
     """Render a scene reproducibly."""
-    from matplotlib import rc_context
-    from matplotlib.backends.backend_agg import FigureCanvasAgg
-    from matplotlib.figure import Figure
-
     inches = scene.scale / 72
     figure = Figure(
         figsize=(inches * scene.width, inches * scene.height), facecolor=theme.colour("paper")
@@ -96,9 +95,6 @@ def _resolution(scene: Scene) -> float:
 
 
 def _draw(axes: Axes, s: Shape, theme: Theme, order: int, fonts: Sequence[str]) -> None:
-    from matplotlib import patches
-    from matplotlib.path import Path
-
     if isinstance(s, Text):
         _write(axes, s, theme, order, fonts)
         return
@@ -124,9 +120,6 @@ def _draw(axes: Axes, s: Shape, theme: Theme, order: int, fonts: Sequence[str]) 
 
 def _write(axes: Axes, s: Text, theme: Theme, order: int, fonts: Sequence[str]) -> None:
     """Draw text, shrinking it if necessary to the width reserved by the layout."""
-    from matplotlib.font_manager import FontProperties
-    from matplotlib.textpath import text_to_path
-
     text = s.text.replace("$", r"\$")
     size = s.size * FONT_SCALE
     natural = text_to_path.get_text_width_height_descent(

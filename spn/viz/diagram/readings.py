@@ -9,8 +9,6 @@ A digit is *known* if the whole interval rounds to it. That of 1.66 ± 0.03 does
 complete but marked, as "≈ 1.7". No run would be long enough to know the second digit of 1.65.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace

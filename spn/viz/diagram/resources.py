@@ -11,8 +11,6 @@ threads is fullest when there is no load. The arcs and the place invariants tell
 The rules only select what is worth showing. No computed value depends on them.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace

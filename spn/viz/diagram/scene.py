@@ -1,7 +1,5 @@
 """Format-independent shapes of a diagram. Colours are roles in :mod:`spn.viz.theme`."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ The operations are the timed nodes of the overview. Worker i draws its step time
 stream of its own, so mechanisms with the same workload see the same times.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections import Counter, defaultdict

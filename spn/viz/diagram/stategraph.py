@@ -5,8 +5,6 @@ strongly connected components. If there are still too many, all transient markin
 one node.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from textwrap import wrap

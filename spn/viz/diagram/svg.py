@@ -3,8 +3,6 @@
 Colours are attributes for portability. The ``auto`` theme adds a dark-mode style sheet.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from html import escape
 from typing import Final

@@ -1,7 +1,5 @@
 """TikZ output for inclusion in LaTeX documents, with named colours."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from spn.core.figure import Point

@@ -1,7 +1,5 @@
 """The names and texts in the diagram of a model file, which are the file's own expressions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import replace

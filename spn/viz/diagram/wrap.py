@@ -5,8 +5,6 @@ through the gap below that row, and enters the next row on the left. A reader ca
 such arc, so a net that has several arcs side by side along its whole length stays in one row.
 """
 
-from __future__ import annotations
-
 from bisect import bisect
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The diagram of a model file, labelled with the file's own expressions."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence

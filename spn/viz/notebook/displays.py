@@ -1,7 +1,5 @@
 """Script-free HTML representations of models and results for notebooks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from spn.core.display import ResultBlock, Tabular

@@ -4,8 +4,6 @@ A cell that starts with ``%%spn queue load=0.5/s`` is parsed as a model, assigne
 (default: ``model``) and displayed. Quote overrides that contain spaces: ``'nic=25 Gbit/s'``.
 """
 
-from __future__ import annotations
-
 import shlex
 from typing import Any
 

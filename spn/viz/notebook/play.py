@@ -1,7 +1,5 @@
 """The token game in a notebook."""
 
-from __future__ import annotations
-
 from dataclasses import field
 from html import escape
 from typing import Any

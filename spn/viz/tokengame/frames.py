@@ -1,7 +1,5 @@
 """JSON frames that describe the game state after each firing."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import TypedDict

@@ -1,7 +1,5 @@
 """Live token games and their request protocol."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The data from which the script ``page/game.js`` shows a token game."""
 
-from __future__ import annotations
-
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any

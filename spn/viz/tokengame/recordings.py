@@ -1,7 +1,5 @@
 """Recorded trajectories and counterexamples for replay in the token game."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator
 from itertools import islice

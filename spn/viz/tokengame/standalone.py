@@ -1,7 +1,5 @@
 """Token game pages that work without a server."""
 
-from __future__ import annotations
-
 from spn.core.errors import require
 from spn.viz.html import render_page
 from spn.viz.tokengame.frames import View

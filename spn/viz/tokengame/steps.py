@@ -4,8 +4,6 @@ Immediate firings are separate steps, and the caller may force any fireable tran
 forced firings, a seed gives the same run as :class:`spn.simulation.engines.reference.Trajectory`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Precomputed reachability graphs for playing small nets without a server."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from spn.core.errors import SpnError

@@ -1,7 +1,5 @@
 """Language server features, tested without a server process."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The language server, driven by a client over stdio."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable

@@ -1,7 +1,5 @@
 """Compiled enabling and firing match the reference semantics on random nets and markings."""
 
-from __future__ import annotations
-
 import numpy as np
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Compiled expressions match the reference evaluator on random inputs."""
 
-from __future__ import annotations
-
 import math
 from fractions import Fraction
 from itertools import product

@@ -1,7 +1,5 @@
 """One or more distributions of every family, for tests that hold for all."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 
 from spn.core.distributions.base import Distribution

@@ -1,7 +1,5 @@
 """Properties of every family against numerical integration, simulation and independent formulas."""
 
-from __future__ import annotations
-
 import math
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """Parametrisations and parameter validation of the distribution families."""
 
-from __future__ import annotations
-
 import ast
 import copy
 import math

@@ -1,7 +1,5 @@
 """Flattening to affine leaves, exact atoms, and compiled draws."""
 
-from __future__ import annotations
-
 import math
 from fractions import Fraction
 

@@ -1,7 +1,5 @@
 """Expected maxima against closed forms and independent quadrature."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

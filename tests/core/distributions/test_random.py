@@ -1,7 +1,5 @@
 """The random generator: reference sequence, ziggurat tables and sampled distributions."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

@@ -1,7 +1,5 @@
 """A bounded search detects unsupported nets before the state space is built."""
 
-from __future__ import annotations
-
 import pytest
 
 from spn.core.errors import AnalysisError

@@ -1,7 +1,5 @@
 """Construction and validation of nets with NetBuilder."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 
 import pytest

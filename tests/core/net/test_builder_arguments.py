@@ -1,7 +1,5 @@
 """Invalid arguments to the builder and to measures raise descriptive errors."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Any

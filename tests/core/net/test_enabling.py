@@ -1,7 +1,5 @@
 """Enabling as expressions, against the semantics."""
 
-from __future__ import annotations
-
 import spn
 from spn.core.expr.deficit import deficit
 from spn.core.expr.evaluate import evaluate, fold

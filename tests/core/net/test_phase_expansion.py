@@ -2,8 +2,6 @@
 every clock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable
 from fractions import Fraction as F
 

@@ -1,7 +1,5 @@
 """Enabling, firing, choice and link rates against values derived from the semantics."""
 
-from __future__ import annotations
-
 import pytest
 
 from spn.core.distributions.families import Deterministic, Exponential

@@ -1,7 +1,5 @@
 """What was fitted or given reaches the model, or the user is warned."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The kernel follows the reference draw for draw."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

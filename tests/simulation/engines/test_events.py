@@ -1,7 +1,5 @@
 """The event queue on large nets: shared places, gates and per-transition random streams."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 

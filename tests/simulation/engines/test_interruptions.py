@@ -1,7 +1,5 @@
 """A clock stops when its token is taken, even if another token arrives in the same instant."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

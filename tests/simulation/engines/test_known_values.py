@@ -4,8 +4,6 @@ Every statistical test has a fixed seed and asks that the true value lies in a 9
 correct simulator fails a freshly seeded one with probability 1e-4.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """The shortcuts for large nets match the reference engine, and long runs can be stopped."""
 
-from __future__ import annotations
-
 import math
 import os
 import subprocess

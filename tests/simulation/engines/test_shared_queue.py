@@ -1,7 +1,5 @@
 """Places with ``order fifo`` form one queue. Each simulated value has a false-alarm probability of 1e-6."""
 
-from __future__ import annotations
-
 import math
 import random
 

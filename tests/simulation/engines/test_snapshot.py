@@ -1,7 +1,5 @@
 """A restored trajectory continues exactly like the original."""
 
-from __future__ import annotations
-
 import json
 import math
 import pickle

@@ -1,7 +1,5 @@
 """Simulation time stays accurate over long runs and keeps exact ties."""
 
-from __future__ import annotations
-
 import random
 from fractions import Fraction
 

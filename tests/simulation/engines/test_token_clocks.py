@@ -1,7 +1,5 @@
 """Clocks of individual tokens. Each comparison with a value has a false-alarm probability of 1e-6."""
 
-from __future__ import annotations
-
 import math
 import random
 

@@ -1,7 +1,5 @@
 """A simulation either samples the slow behaviour of a net or says that it has not converged."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

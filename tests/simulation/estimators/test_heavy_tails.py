@@ -3,8 +3,6 @@
 tests/verify/test_heavy_tail_coverage.py checks the coverage with more seeds and finer precisions.
 """
 
-from __future__ import annotations
-
 import math
 
 import pytest

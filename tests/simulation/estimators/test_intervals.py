@@ -1,7 +1,5 @@
 """Intervals from samples: against direct formulas and by coverage."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Simulated quantiles: closed forms, exact solutions and interval coverage."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The distance to a condition, and the importance that is derived from it."""
 
-from __future__ import annotations
-
 from itertools import product
 
 import pytest

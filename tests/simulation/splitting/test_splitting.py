@@ -4,8 +4,6 @@ Estimates are compared at 4.5 times the standard error (half-width / 1.96): fals
 each, where the interval is right.
 """
 
-from __future__ import annotations
-
 import math
 
 import pytest

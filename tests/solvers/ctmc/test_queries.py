@@ -1,7 +1,5 @@
 """Transient values, first passages and quantiles against closed forms and simulation."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

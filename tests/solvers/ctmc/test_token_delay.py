@@ -1,7 +1,5 @@
 """Token delays between two transitions, solved and simulated, against closed forms."""
 
-from __future__ import annotations
-
 from math import exp, factorial, sqrt
 
 import pytest

@@ -1,7 +1,5 @@
 """The maximum cycle ratio against all cycles listed one by one."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from fractions import Fraction
 

@@ -2,8 +2,6 @@
 other and against the simulator.
 """
 
-from __future__ import annotations
-
 import json
 from fractions import Fraction
 

@@ -1,7 +1,5 @@
 """Fork-join rounds with shared links and servers, against recorded simulations and closed forms."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Expected maxima of sums against closed forms and quadrature."""
 
-from __future__ import annotations
-
 import math
 from fractions import Fraction
 

@@ -1,7 +1,5 @@
 """Makespan of a queue against closed forms and seeded simulations."""
 
-from __future__ import annotations
-
 import math
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """Rounds of fork and join against closed forms, chains, and runs of the simulator."""
 
-from __future__ import annotations
-
 import math
 import random
 

@@ -1,7 +1,5 @@
 """Chains of two long queues, in which many firings separate the states."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

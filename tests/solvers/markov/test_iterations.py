@@ -1,7 +1,5 @@
 """Iterative solvers: error estimates, difficult chains and method selection."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from hypothesis import given

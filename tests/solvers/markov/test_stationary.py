@@ -1,7 +1,5 @@
 """Stationary distributions and residuals against closed forms and rational elimination."""
 
-from __future__ import annotations
-
 from fractions import Fraction as F
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Jumps of a Poisson process within a random time, against closed forms."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

@@ -2,8 +2,6 @@
 W) - 1) (1/r + 1/m).
 """
 
-from __future__ import annotations
-
 import math
 import random
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Semi-Markov processes against closed forms."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """Markov regenerative processes against closed forms, phase-type nets and simulation."""
 
-from __future__ import annotations
-
 import math
 import random
 from fractions import Fraction

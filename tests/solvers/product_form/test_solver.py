@@ -1,7 +1,5 @@
 """Product-form networks against CTMCs, closed forms and independent mean value analysis."""
 
-from __future__ import annotations
-
 import math
 import random
 

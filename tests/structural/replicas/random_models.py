@@ -1,7 +1,5 @@
 """Random replicated models, with or without broken symmetry."""
 
-from __future__ import annotations
-
 import random
 
 BREAKS = (

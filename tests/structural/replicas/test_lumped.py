@@ -1,7 +1,5 @@
 """Lumped and unlumped results are equal, whatever breaks the symmetry."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from pathlib import Path

@@ -2,8 +2,6 @@
 distributions that the samples came from.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Any

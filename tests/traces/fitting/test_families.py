@@ -2,8 +2,6 @@
 parameters, and the text of each distribution.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from decimal import Decimal, localcontext

@@ -1,7 +1,5 @@
 """Fitting durations selected by name from a file."""
 
-from __future__ import annotations
-
 import gzip
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Choice of the family, goodness of fit, warnings and errors."""
 
-from __future__ import annotations
-
 import json
 import math
 from typing import Any

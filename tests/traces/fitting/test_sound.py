@@ -1,7 +1,5 @@
 """Goodness of fit, dependence, censoring, zeros, smoothing, cross-validation and bootstrap."""
 
-from __future__ import annotations
-
 import math
 from pathlib import Path
 from typing import Any

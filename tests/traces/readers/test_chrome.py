@@ -1,7 +1,5 @@
 """Chrome traces: records, recoverable problems and errors."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from pathlib import Path

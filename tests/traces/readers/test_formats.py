@@ -2,8 +2,6 @@
 BytePS, async and flow events of Chrome.
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 import sqlite3

@@ -1,7 +1,5 @@
 """The streaming JSON parser matches the standard library for any layout and chunk size."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """CSV tables of durations: units, options and error locations."""
 
-from __future__ import annotations
-
 import gzip
 import random
 from pathlib import Path

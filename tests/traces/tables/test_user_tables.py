@@ -3,8 +3,6 @@
 Every table encodes the same 40 step times, so the expected values are known by construction.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """DOT source of diagrams, and rendering to every format."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

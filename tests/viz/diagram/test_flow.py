@@ -5,8 +5,6 @@ rule of the layout, the *jobs' arcs* are defined by the marking: they are the in
 arcs that tokens from an arrival can pass without entering a place that starts with tokens.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import re

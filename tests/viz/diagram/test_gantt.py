@@ -1,7 +1,5 @@
 """Gantt charts of a few workers."""
 
-from __future__ import annotations
-
 import pytest
 
 import spn

@@ -1,7 +1,5 @@
 """Arcs can be followed and their labels attributed, in rows, at any width and on the live page."""
 
-from __future__ import annotations
-
 import math
 import re
 from dataclasses import replace

@@ -5,8 +5,6 @@ A simulated label may be off by one unit in its last digit, which is at least tw
 four standard errors, so a label fails by chance with a probability below 0.0001.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from dataclasses import replace

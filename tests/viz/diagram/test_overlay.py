@@ -1,7 +1,5 @@
 """Results on the net, against closed forms."""
 
-from __future__ import annotations
-
 import xml.etree.ElementTree as ET
 
 import pytest

@@ -1,7 +1,5 @@
 """Overviews are built from the statements of a file. These tests compare them with its net."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from itertools import combinations

@@ -1,7 +1,5 @@
 """Labels in the diagrams of shipped models overlap no other element."""
 
-from __future__ import annotations
-
 import math
 from itertools import combinations
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Drawings of reachability graphs, condensed into components if they are large."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

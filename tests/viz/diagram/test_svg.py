@@ -1,7 +1,5 @@
 """Structure, ids and themes of SVG diagrams."""
 
-from __future__ import annotations
-
 import xml.etree.ElementTree as ET
 from collections import Counter
 

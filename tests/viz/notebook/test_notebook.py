@@ -1,7 +1,5 @@
 """The cell magic, rich display of results and the token game widget."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The game protocol, and the recordings and marking tables of standalone pages."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

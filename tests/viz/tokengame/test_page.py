@@ -2,8 +2,6 @@
 the same clocks for the same seed.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

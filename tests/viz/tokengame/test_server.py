@@ -1,7 +1,5 @@
 """The server accepts only requests from its own page, and shuts down cleanly."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

@@ -2,8 +2,6 @@
 semantics.
 """
 
-from __future__ import annotations
-
 import math
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """Rules for syntax errors in components, imports, loops, branches and indices."""
 
-from __future__ import annotations
-
 from spn.core.errors import Diagnostic
 from spn.lang.syntax.errors.context import ErrorContext
 

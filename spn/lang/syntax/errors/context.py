@@ -1,7 +1,5 @@
 """The tokens around a syntax error, and the classes of tokens that several rules recognise."""
 
-from __future__ import annotations
-
 from itertools import islice
 
 from spn.core.distributions.families import FAMILIES

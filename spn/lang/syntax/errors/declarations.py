@@ -1,7 +1,5 @@
 """Rules for syntax errors at the start of a declaration: its keyword, its name and what follows."""
 
-from __future__ import annotations
-
 from spn.core.errors import Diagnostic, closest_match
 from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.expr.units import UNITS

@@ -5,8 +5,6 @@ expected terminals, and returns a diagnostic or None. tests/lang/golden/syntax_e
 messages.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from spn.core.errors import Diagnostic

@@ -1,7 +1,5 @@
 """The last rules for syntax errors, which say in words what the parser expected."""
 
-from __future__ import annotations
-
 from spn.core.errors import Diagnostic
 from spn.core.source import Span
 from spn.lang.syntax.errors.context import ErrorContext

@@ -1,7 +1,5 @@
 """Rules for syntax errors in measures, expectations, properties and sweeps."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 from spn.core.errors import Diagnostic

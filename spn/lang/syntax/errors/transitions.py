@@ -1,7 +1,5 @@
 """Rules for syntax errors in the arcs, distribution and clauses of a transition."""
 
-from __future__ import annotations
-
 from spn.core.errors import Diagnostic, closest_match
 from spn.lang.syntax.errors.context import BEFORE_NAMES, DISTRIBUTION_WORDS, ErrorContext, in_arcs
 from spn.lang.syntax.keywords import AFTER_ARCS, FATES, RESERVED, TIMED_ONLY, TRANSFER_ONLY

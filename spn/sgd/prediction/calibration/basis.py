@@ -8,8 +8,6 @@ delivers, to a posterior (`fitting`).
 The result is a :class:`Basis`, from which any plan can be predicted.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import field, replace

@@ -13,8 +13,6 @@ link is only guessed, the costs therefore do not decide. Each resource is fitted
 and the first in a fixed order that reproduces the runs is used.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from itertools import chain, compress

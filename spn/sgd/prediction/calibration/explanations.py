@@ -4,8 +4,6 @@ A fit always finds some values, even for a job with a broken network. The user m
 the prediction rests on one of several explanations, and which measurement would tell them apart.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Mapping
 

@@ -25,14 +25,13 @@ their result on published runs, and tests/sgd/prediction/test_fitting.py checks 
 inputs.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import replace
 from itertools import chain
 
 import numpy as np
+lazy from scipy.optimize import NonlinearConstraint, minimize
 
 from spn.core.arrays import Floats
 from spn.core.formatting import format_time
@@ -198,7 +197,6 @@ def _profile_direction(model: LinearModel, directions: Floats, axis: Floats) -> 
     selects one coefficient. It is maximised while the cost stays within Z² of its minimum. This
     allows for a skewed posterior: a run may show that a link is not slow, but not how fast it is.
     """
-    from scipy.optimize import NonlinearConstraint, minimize
 
     def compute_cost(position: Floats) -> list[float]:
         return [model.compute_cost(model.scores + position @ directions)]

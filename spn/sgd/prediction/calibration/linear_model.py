@@ -7,8 +7,6 @@ points is cheap. It descends by successive linearisation, as in the Gauss-Newton
 that cost, until a simulation confirms the result.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Container, Sequence
 from copy import copy
@@ -16,6 +14,7 @@ from dataclasses import replace
 from itertools import chain, compress
 
 import numpy as np
+lazy from scipy.optimize import least_squares
 
 from spn.core.arrays import Flags, Floats
 from spn.core.errors import DataError, make_error
@@ -379,8 +378,6 @@ class LinearModel:
         self, start: Floats, left_out: int | Flags | None = None, free: Flags | None = None
     ) -> Floats:
         """Return the scores of least cost. Those that are not free keep their values in `start`."""
-        from scipy.optimize import least_squares
-
         scores = start.copy()
         free = self.free if free is None else free
 

@@ -6,8 +6,6 @@ counts as a further run that has no computation, so that it alone determines the
 that timer includes the wait for slower ranks, the fitted rate is no finding (see `losses`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

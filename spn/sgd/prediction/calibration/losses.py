@@ -8,8 +8,6 @@ a link, and no scaling loss. The time by which a run exceeds their step is its *
 `causes` lists what could explain a loss, and `extrapolation` widens the intervals for it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 

@@ -5,8 +5,6 @@ turns the scores back into parameter values. The request may differ from the run
 runs on one cluster to other clusters, and a user may ask what a slower link would change.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field, replace

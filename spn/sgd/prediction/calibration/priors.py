@@ -9,8 +9,6 @@ all inputs alike. Positive quantities are log-normal, and shares of a whole are 
 docs/theory/prediction.md has a table of the resulting ranges.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import field, replace
@@ -18,6 +16,7 @@ from functools import partial
 from typing import Literal
 
 import numpy as np
+lazy from scipy.optimize import brentq
 lazy from scipy.special import expit, logit
 
 from spn.core.errors import ModelError
@@ -129,8 +128,6 @@ class Prior:
 
     def find_score(self, value: float) -> float:
         """Return the score of a positive value, or the nearest score if none has that value."""
-        from scipy.optimize import brentq
-
         lowest, highest = sorted(map(self.compute_value, (-MAX_SCORE, MAX_SCORE)))
         value = max(lowest, min(value, highest))
         return float(brentq(lambda z: self.compute_value(z) - value, -MAX_SCORE, MAX_SCORE))

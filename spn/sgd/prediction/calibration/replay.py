@@ -12,8 +12,6 @@ catches a wrong batch, which no comparison of times can show.
 Both checks use the data from which the model was built, so neither tests how it scales.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 

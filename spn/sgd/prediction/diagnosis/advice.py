@@ -11,8 +11,6 @@ first mechanism with the most workers. `try_changes` simulates three kinds of ch
 simulation, so changes that cannot gain enough are skipped beforehand.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace

@@ -12,8 +12,6 @@ The median and the 99th percentile of a step come from a further simulation, whi
 firings of every worker.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Iterable

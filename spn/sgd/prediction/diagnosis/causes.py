@@ -5,8 +5,6 @@ out if that value contradicts another run, or if a benchmark or a timer has meas
 follow from the utilisation law, so they take only one simulation of each run for each resource.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 

@@ -4,8 +4,6 @@ The explanation claims only what the measurements show. Time that the known inpu
 `losses`) gets a list of possible causes instead of a bottleneck, and no advice that depends on them.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from functools import partial

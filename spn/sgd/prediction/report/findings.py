@@ -1,7 +1,5 @@
 """What a prediction says about the time of a step: its parts, their causes, and changes to them."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from typing import Literal

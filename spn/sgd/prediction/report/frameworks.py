@@ -6,8 +6,6 @@ Lightning. ``spn record`` notes the framework. All of them are built on PyTorch,
 used wherever their tables have no entry.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 

@@ -8,8 +8,6 @@ Predictions are uncertain by several percent at best, so the text has three sign
 and pandas get the full values in base units.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import asdict, replace

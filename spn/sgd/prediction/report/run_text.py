@@ -1,7 +1,5 @@
 """The comparison of a prediction with measured runs, and its text."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import Any

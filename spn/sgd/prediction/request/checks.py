@@ -10,8 +10,6 @@ that cannot apply at all, is an error. The checks yield a warning for a value th
 - differs between mechanisms that are being compared.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import NamedTuple

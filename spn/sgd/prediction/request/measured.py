@@ -10,17 +10,16 @@ its own settings, so its row states those that differ. The *modelled* recording 
 which the net is built. docs/how-to/runs.md describes the formats.
 """
 
-from __future__ import annotations
-
 import math
 import os
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
+lazy from pandas import DataFrame
 
 from spn.core.errors import ModelError
 from spn.core.files import StrPath
@@ -58,9 +57,6 @@ from spn.sgd.prediction.request.run_tables import (
 )
 from spn.sgd.reading.read import analyse_records
 from spn.sgd.reading.sources import Sources, read_run
-
-if TYPE_CHECKING:
-    from pandas import DataFrame
 
 type RunSource = StrPath | Mapping[int, str | float] | DataFrame | Profile
 type Measured = RunSource | Sequence[RunSource]

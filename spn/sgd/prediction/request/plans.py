@@ -9,13 +9,10 @@ that hold one copy of the trained model), and divides any global batch into whol
 such as ``--workers 1..64`` stands for its possible numbers, but a list must have no others.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Sequence
 from functools import partial
 from itertools import islice, product, starmap
-from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -42,10 +39,7 @@ from spn.sgd.prediction.request.read import (
     list_declared,
     with_unknowns,
 )
-
-if TYPE_CHECKING:
-    from spn.sgd.prediction.request.measured import Measured
-
+lazy from spn.sgd.prediction.request.measured import Measured
 
 # The default table doubles the workers up to one of these sizes. They only keep the table short.
 DEFAULT_WORKERS = 64

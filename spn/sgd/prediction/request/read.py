@@ -6,8 +6,6 @@ transformer's ``config.json`` with the given values to :class:`Inputs`. These de
 its hardware for any number of workers. No net is built here.
 """
 
-from __future__ import annotations
-
 import inspect
 import math
 import os

@@ -1,7 +1,5 @@
 """The speed of a measured run: its units, and their usual names in a row."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ A row, such as ``{"workers": 8, "step_time": 0.5}``, has the usual names of the 
 cells. `measured` turns rows into runs. docs/how-to/runs.md describes the formats.
 """
 
-from __future__ import annotations
-
 import difflib
 import os
 import re
@@ -13,10 +11,11 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from itertools import filterfalse
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from unicodedata import normalize
 
 import numpy as np
+lazy from pandas import DataFrame
 
 from spn.core.errors import DataError, SpnError
 from spn.core.files import StrPath
@@ -42,9 +41,6 @@ from spn.traces.tables.columns import Column, parse_header
 from spn.traces.tables.notation import MISSING, NUMBER, Content, classify_column
 from spn.traces.tables.selection import load_columns
 from spn.traces.tables.sheet import Sheet
-
-if TYPE_CHECKING:
-    from pandas import DataFrame
 
 # Columns that label a run or report another of its results, and so are not settings. They are ignored
 # without a warning. Examples are run_id, p99_ms and an unnamed index, but not gpus_per_host.

@@ -6,8 +6,6 @@ scaling loss: it is interpolated between the runs, and stays the same beyond the
 is proportional to the computing time. How it might grow is left to the interval (see `extrapolation`).
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from dataclasses import replace

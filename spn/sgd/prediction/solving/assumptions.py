@@ -9,8 +9,6 @@ then converted to the user's terms. For example, with tensor-parallel groups of 
 workers and 25 Gbit/s for a node that the user described as 8 devices and 100 Gbit/s.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 

@@ -9,8 +9,6 @@ not compute. A job that hides all its transfers thus gets no prominent warning a
 docs/reference/errors/warnings.md explains the codes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 from spn.core.distributions.base import SAMPLES_PER_MEMBER, largest_supported_group

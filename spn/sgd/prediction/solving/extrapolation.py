@@ -6,8 +6,6 @@ throughput once it is saturated. And if no run has a single worker, much of the 
 lost time already. The estimate follows the fitted cause, and the interval covers these others.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 from itertools import groupby

@@ -5,8 +5,6 @@ is nothing to calibrate or to simulate. The result is a table of the peaks of me
 :mod:`spn.sgd.model.memory`, by default for the stages of ZeRO.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

@@ -8,8 +8,6 @@ Simulating every input at every size would take most of a prediction's time. So 
 estimated by a formula, and the effects at most sizes are interpolated.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Mapping, Sequence

@@ -8,8 +8,6 @@ A time limit or Ctrl-C must not lose the plans that have finished. Only the simu
 therefore subject to the limit, and the table is built from whatever they return.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

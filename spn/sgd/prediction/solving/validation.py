@@ -4,13 +4,10 @@ Held-out runs must not change the prediction. A run that matches a row of the pr
 with that row. Any other run is predicted separately, from the same calibrated inputs.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from spn.core import budget
 from spn.core.errors import DataError, make_error
@@ -30,9 +27,7 @@ from spn.sgd.prediction.request.measured import Run, check_passes, read_runs
 from spn.sgd.prediction.request.plans import keep_global_batch, resolve_workers
 from spn.sgd.prediction.request.read import list_declared
 from spn.sgd.prediction.solving.solve import predict_plans
-
-if TYPE_CHECKING:
-    from spn.sgd.prediction.request.measured import Measured
+lazy from spn.sgd.prediction.request.measured import Measured
 
 
 def read_held_out(

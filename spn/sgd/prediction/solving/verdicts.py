@@ -7,8 +7,6 @@ the larger peak with the capacity of a device: "fits", "tight", "unlikely to fit
 verdict.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from dataclasses import replace

@@ -6,8 +6,6 @@ deadlock replaces the prediction by an error, and any other violation gives a wa
 that remains undecided is not reported.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace

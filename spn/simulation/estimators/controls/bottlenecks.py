@@ -4,8 +4,6 @@ A regression cannot support a weight for every pair of a transition and a queue.
 is far busier than the others, it needs only the weights of that station.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 

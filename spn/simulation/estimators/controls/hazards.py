@@ -1,7 +1,5 @@
 """Tables of the cumulative hazard of a delay, which the kernel interpolates."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 
 import numpy as np

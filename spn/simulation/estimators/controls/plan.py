@@ -1,7 +1,5 @@
 """The choice of the controls of a net."""
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Hashable, Iterator, Mapping, Sequence

@@ -13,8 +13,6 @@ M. E. Tipping, "Sparse Bayesian learning and the relevance vector machine", Jour
 Research 1, 2001.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from spn.core.arrays import Floats, Ints

@@ -4,8 +4,6 @@ For ``time until #down >= 2``, a failure is fatal while ``#down + 1 >= 2``. Any 
 a valid control, so a poor guess costs only time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from itertools import chain, islice
 

@@ -12,8 +12,6 @@ bring further ones ever faster, like a queue whose waiting requests are retried.
 *thrashes* if they only slow down its own servers.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

@@ -11,8 +11,6 @@ the net returns to its usual behaviour. The detour of a failure is its repair. F
 of transitions are defined in :class:`~spn.simulation.estimators.convergence.facts.NetFacts`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence, Set
 

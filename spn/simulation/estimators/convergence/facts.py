@@ -6,8 +6,6 @@ as much about failing as 200 of one worker do. It also limits a problem to the m
 affect, so that a slow transition in an unrelated part of the net does not prolong a run.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence

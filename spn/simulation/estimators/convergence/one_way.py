@@ -17,8 +17,6 @@ A leak has no effect until the spare capacity is used up. A trial therefore hast
 the runs continue if the net behaves differently there.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence, Set
 from functools import cache, partial

@@ -9,8 +9,6 @@ Throughout, `counters` has one row per :class:`~spn.simulation.engines.protocol.
 column per transition.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

@@ -7,8 +7,6 @@ replication, and finds a small or rare change. The second uses a few runs that a
 finds a change that comes late.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence
 

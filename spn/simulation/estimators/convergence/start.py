@@ -6,8 +6,6 @@ derives the necessary length from the delays: each clock must have been renewed 
 the phases of concurrent jobs, which move like random walks, must have spread over a whole cycle.
 """
 
-from __future__ import annotations
-
 import collections
 from collections.abc import Iterator, Sequence
 

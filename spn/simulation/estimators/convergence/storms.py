@@ -9,8 +9,6 @@ The real net then continues from that marking. If the queue does not return to i
 the length of a run, the runs show only the calm before a storm.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

@@ -14,8 +14,6 @@ then be that much too low, and the variance of the sample does not show it. :cla
 computes this bias, by which the interval is widened.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Set
 from copy import copy

@@ -3,8 +3,6 @@
 They have random numbers of their own, so they do not change the result of a simulation.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence, Set
 from contextlib import suppress
