@@ -1,10 +1,13 @@
 """Fixtures and settings for all tests."""
 
+import ast
 import gc
+import inspect
 import os
 import signal
 import sys
 from collections.abc import Iterator
+from importlib import import_module
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -93,3 +96,19 @@ def check_bounds_of_chains() -> None:
 def short_loops(monkeypatch: pytest.MonkeyPatch) -> None:
     """Detect zero-time loops early. Random nets often have one, and Python engines are slow."""
     monkeypatch.setattr("spn.simulation.engines.protocol.MIN_LOOP_FIRINGS", 2000)
+
+
+@pytest.fixture
+def uninstall(monkeypatch: pytest.MonkeyPatch):
+    """Return a function that hides a library from the module of spn that imports it lazily."""
+
+    def hide(library: str, importer: str) -> None:
+        module = import_module(importer)
+        monkeypatch.setitem(sys.modules, library, None)
+        for node in ast.parse(inspect.getsource(module)).body:
+            if getattr(node, "is_lazy", False) and library in ast.unparse(node):
+                for alias in node.names:  # An earlier test may have resolved the name.
+                    monkeypatch.delitem(vars(module), alias.name)
+                exec(ast.unparse(node), vars(module))
+
+    return hide

@@ -40,3 +40,24 @@ def test_no_lazy_name_of_a_package_is_also_its_module():
         if any((file.parent / f"{alias.asname or alias.name}{end}").exists() for end in ("", ".py"))
     ]
     assert not hidden
+
+
+@pytest.mark.heavy
+def test_no_field_loads_a_lazy_import():
+    """A dataclass evaluates the annotations of its fields. A `type` alias defers that."""
+    loaded = []
+    for file in (ROOT / "spn").rglob("*.py"):
+        body = ast.parse(file.read_bytes()).body
+        imports = [node for node in body if getattr(node, "is_lazy", False)]
+        lazy = {alias.asname or alias.name for node in imports for alias in node.names}
+        members = [
+            member for node in body if isinstance(node, ast.ClassDef) for member in node.body
+        ]
+        loaded += [
+            f"{file}:{node.lineno}: {node.id}"
+            for member in members
+            if isinstance(member, ast.AnnAssign)
+            for node in ast.walk(member.annotation)
+            if isinstance(node, ast.Name) and node.id in lazy
+        ]
+    assert not loaded

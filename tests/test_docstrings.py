@@ -5,6 +5,7 @@ import importlib
 import inspect
 import re
 import shutil
+from annotationlib import Format
 from pathlib import Path
 
 import pytest
@@ -42,7 +43,7 @@ def test_returned_types_are_exported_and_documented() -> None:
     # tokens and equal return expressions, which are only operands; play returns a widget.
     functions = {name for name in spn.__all__ if name.islower()} - {"tokens", "equal", "play"}
     for function in [spn.NetBuilder.build, *(getattr(spn, name) for name in functions)]:
-        annotation = inspect.signature(function).return_annotation
+        annotation = inspect.signature(function, annotation_format=Format.STRING).return_annotation
         for name in set(re.findall(r"[A-Z]\w+", annotation)) - {"None"}:
             assert "Attributes" in getattr(spn, name).__doc__, name
 

@@ -8,6 +8,8 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import groupby
 from typing import Any, ClassVar
 
+lazy from pandas import DataFrame
+
 from spn.core.escapes import CONTROLS, escape_cell, show_controls
 from spn.core.note import Note
 from spn.core.table import Table, escape_markdown, format_markdown, format_table
@@ -101,10 +103,9 @@ class Tabular(NotebookDisplay, ABC):
 def make_data_frame(data: object) -> Any:
     """Return a ``pandas.DataFrame``, or say how to install pandas."""
     try:
-        import pandas
+        return DataFrame(data)
     except ImportError:
         raise ImportError("to_pandas requires pandas: pip install pandas") from None
-    return pandas.DataFrame(data)
 
 
 def format_sentence(block: str | Note) -> str:

@@ -9,7 +9,9 @@ from contextvars import ContextVar
 from pathlib import Path
 from typing import Any, BinaryIO
 
+lazy import pyarrow
 lazy from charset_normalizer import from_bytes
+lazy from pyarrow import parquet
 
 from spn.core.errors import DataError, make_error
 from spn.core.shell import advise_extra
@@ -96,10 +98,8 @@ def was_read(path: Path) -> bool:
 def import_pyarrow() -> tuple[Any, Any]:
     """Import pyarrow and pyarrow.parquet; raise DataError E0916 if they are missing."""
     try:
-        import pyarrow
-        import pyarrow.parquet
+        return pyarrow, parquet
     except ImportError:
         message = "a Parquet file requires the package pyarrow, which is not installed"
         help = f"{advise_extra('parquet')}, or use a .csv file"
         raise make_error(DataError, "E0916", message, help=help) from None
-    return pyarrow, pyarrow.parquet

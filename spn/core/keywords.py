@@ -1,6 +1,5 @@
 """Checks and conversions of the keywords that public functions share."""
 
-import inspect
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import wraps
 
@@ -36,7 +35,9 @@ def check_keywords(keywords: Iterable[str], allowed: Collection[str], owner: str
 
 def strict_keywords[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """Apply :func:`check_keywords` to a function whose signature lists all its options."""
-    allowed = inspect.signature(function).parameters
+    # inspect.signature would evaluate the annotations, and load the lazy imports in them.
+    code = function.__code__
+    allowed = code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
 
     @wraps(function)
     def wrapper(*args: P.args, **kwargs: P.kwargs) -> T:

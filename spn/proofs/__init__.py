@@ -35,7 +35,7 @@ Rings and pipelines, whose workers are not interchangeable:
 - ``rings``: staleness if the workers take turns
 
 ``obligations`` exports proofs in SMT-LIB, and ``replicas`` says when to try a proof before an
-exploration. Loading Z3 is slow, so import all but ``constant_measures`` and ``replicas`` on demand.
+exploration. Loading Z3 is slow, so import all but ``constant_measures`` and ``replicas`` lazily.
 """
 
 import threading

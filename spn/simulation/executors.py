@@ -10,10 +10,11 @@ from concurrent.futures import BrokenExecutor, CancelledError, Executor, Future
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from importlib import import_module
 from pkgutil import resolve_name
 from queue import Empty, SimpleQueue
 from typing import Any, Protocol
+
+lazy from distributed import Client
 
 from spn.core.errors import AnalysisError, LimitExceededError, SpnError, make_error
 from spn.core.immutable import immutable
@@ -119,7 +120,7 @@ class _DaskWorkers:
 def cluster(address: str) -> Any:
     """Connect to a Dask scheduler; raise AnalysisError if it is unreachable or Dask is missing."""
     try:
-        client_class: Callable[..., Any] = import_module("distributed").Client
+        client_class: Callable[..., Any] = Client
     except ImportError:
         message = "running on a cluster requires Dask's distributed, which is not installed"
         raise make_error(AnalysisError, "E0724", message, help=advise_extra("cluster")) from None

@@ -22,6 +22,7 @@ NAME = "simulate"
 FIRINGS = 50_000  # per timed transition, for a precision of 1 %
 FIRINGS_PER_SECOND = 1e7
 START_SECONDS = 0.2
+type ProgressCallback = Callable[[Progress], None]  # keeps the import of Progress lazy
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -46,7 +47,7 @@ class Simulation(Solver):
     max_seconds: float | None = None
     max_firings: float | None = None
     n_jobs: int | None = None
-    progress: Callable[[Progress], None] | None = None
+    progress: ProgressCallback | None = None
     until: Callable[[Mapping[str, Estimate]], bool] | None = None
     engine: str | None = None
     executor: object = None

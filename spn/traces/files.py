@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from io import BytesIO
 from itertools import chain
 from pathlib import Path
-from typing import IO
+from typing import IO, Any
 
 from spn.core import budget
 from spn.core.errors import DataError, make_error
@@ -63,7 +63,7 @@ class Source:
 
     path: str
     chunks: Iterator[bytes]
-    digest: hashlib._Hash
+    digest: Any  # from hashlib, which has no public type for it
     head: bytes = b""
     head_is_complete: bool = False
     replaced: int = 0

@@ -73,6 +73,9 @@ MAX_TICK_LABEL: Final = 5  # characters; longer names could collide, so they get
 PARTIAL: Final = "Partial results: the analysis did not finish"
 
 
+type AxesTuple = tuple[Axes, ...]  # keeps the import of Matplotlib lazy
+
+
 @immutable(slots=False, repr=False, enforced=True)
 class Plot:
     """A figure of one or more charts, as returned by :func:`spn.plot`. Notebooks display it.
@@ -90,7 +93,7 @@ class Plot:
 
     charts: tuple[Chart, ...]
     title: str = ""
-    axes: tuple[Axes, ...] = ()
+    axes: AxesTuple = ()
 
     @cached_property
     def figure(self) -> Figure:

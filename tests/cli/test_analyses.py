@@ -106,7 +106,7 @@ def test_compare_prints_its_measures_once_and_before_any_proof(spn, monkeypatch)
         print("proofs begin")
         return derive(models)
 
-    monkeypatch.setattr(guarantees, "derive_guarantees", announce)
+    monkeypatch.setattr("spn.sgd.comparison.run.derive_guarantees", announce)
     done = spn("compare", "sgd/ring.spn", "-O", "n_jobs=1", "-o", "all.md")
     before, after = done.out.split("proofs begin")
     assert "steps [1/s]\n" in before and "model  steps" not in after

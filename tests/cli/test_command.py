@@ -432,7 +432,7 @@ def test_unconverged_results_are_flagged(
             details=details,
         )
 
-    monkeypatch.setattr("spn.simulation.simulate", cut_short)
+    monkeypatch.setattr("spn.cli.simulate.simulate", cut_short)
     done = spn("simulate", "mm1k.spn")
     assert done.code == code
     assert "0.40" in done.out and "± 0.10" in done.out and "NOT CONVERGED" in done.out

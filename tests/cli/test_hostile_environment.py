@@ -64,7 +64,7 @@ def test_unwritable_output_fails_early(
     def work(*_: object, **__: object) -> Result:
         raise AssertionError("it was begun")
 
-    monkeypatch.setattr("spn.simulation.simulate", work)
+    monkeypatch.setattr("spn.cli.simulate.simulate", work)
     done = spn("simulate", "mm1k.spn", "-o", path)
     assert done.code == 2
     assert "E0914" in done.err and "cannot write" in done.err
@@ -123,7 +123,7 @@ def test_interrupted_test_prints_partial_results(spn: Run, monkeypatch: pytest.M
             details={"interrupted": True},
         )
 
-    monkeypatch.setattr("spn.simulation.simulate", cut_short)
+    monkeypatch.setattr("spn.solvers.simulation.simulate", cut_short)
     done = spn("test", "one.spn", "two.spn", "--method", "simulate", "--json")
     assert done.code == 130
     (record,) = json.loads(done.out)
@@ -142,7 +142,7 @@ def test_a_test_interrupted_before_its_first_estimate(
     def at_once(*_: Any, **__: Any) -> Result:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("spn.simulation.simulate", at_once)
+    monkeypatch.setattr("spn.solvers.simulation.simulate", at_once)
     done = spn("test", "mm1k.spn", "one.spn")
     assert done.code == 130
     assert "mm1k.spn: 1 passed" in done.out

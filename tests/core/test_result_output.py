@@ -113,3 +113,9 @@ def test_every_result_converts_to_pandas(tmp_path):
         assert (
             len(result.to_pandas()) and str(result.to_table()) and result.to_dict() and repr(result)
         )
+
+
+def test_missing_pandas_is_named(uninstall):
+    uninstall("pandas", "spn.core.display")
+    with pytest.raises(ImportError, match="pip install pandas"):
+        spn.solve(spn.load("basics/mm1k.spn")).to_pandas()

@@ -381,10 +381,10 @@ def test_unreachable_cluster_is_reported(address: str, monkeypatch: pytest.Monke
         executors.cluster(address)
 
 
-def test_without_dask(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_dask(uninstall) -> None:
     from spn.simulation import executors
 
-    monkeypatch.setitem(sys.modules, "distributed", None)
+    uninstall("distributed", "spn.simulation.executors")
     with pytest.raises(AnalysisError, match=r"(?s)E0724.*pip install -e .\.\[cluster\]"):
         executors.cluster("tcp://127.0.0.1:8786")
 

@@ -3,7 +3,6 @@
 import csv
 import json
 import math
-import sys
 from pathlib import Path
 
 import numpy as np
@@ -111,8 +110,8 @@ def test_parquet(tmp_path: Path) -> None:
     assert table["c"] == [0, *history.markings[:, 2].tolist()]
 
 
-def test_parquet_without_pyarrow(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(sys.modules, "pyarrow", None)
+def test_parquet_without_pyarrow(tmp_path: Path, uninstall) -> None:
+    uninstall("pyarrow", "spn.core.files")
     with pytest.raises(SpnError) as e:
         write_path(spn.parse(QUEUE), tmp_path / "run.parquet", 1.0)
     assert e.value.diagnostics[0].code == "E0916" and "pip install" in e.value.diagnostics[0].help

@@ -7,6 +7,7 @@ from spn.cli.codes import Code
 from spn.cli.command import Command, flag
 from spn.cli.terminal import print_error
 from spn.core.shell import advise_extra
+lazy from spn.cli.lsp.server import serve
 
 
 @dataclass(kw_only=True)
@@ -19,11 +20,11 @@ class Serve(Command):
 
     def run(self) -> int:
         try:
-            from spn.cli.lsp.server import serve
+            start = serve
         except ModuleNotFoundError as error:
             if (error.name or "").split(".")[0] not in ("pygls", "lsprotocol"):
                 raise
             print_error("the language server needs the package pygls", advise_extra("lsp"))
             return Code.USAGE
-        serve()
+        start()
         return Code.OK

@@ -10,8 +10,6 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
-from urllib.parse import unquote, urlparse
-from urllib.request import url2pathname
 
 from lsprotocol import types as lsp
 from pygls.exceptions import JsonRpcInvalidParams
@@ -88,13 +86,19 @@ def serve() -> None:
 
 def folder_of(uri: str) -> Path:
     """Return the folder of a document, or the working directory if it is not a file."""
-    parts = urlparse(uri)
-    return Path(url2pathname(unquote(parts.path))).parent if parts.scheme == "file" else Path()
+    path = _path_of(uri)
+    return path.parent if path else Path()
 
 
 def _name_of(uri: str) -> str:
-    parts = urlparse(uri)
-    return str(Path(url2pathname(unquote(parts.path)))) if parts.scheme == "file" else uri
+    return str(_path_of(uri) or uri)
+
+
+def _path_of(uri: str) -> Path | None:
+    try:
+        return Path.from_uri(uri)
+    except ValueError:  # such as untitled:Untitled-1
+        return None
 
 
 @immutable()

@@ -14,6 +14,13 @@ lazy from spn.viz.document import Block
 lazy from spn.viz.plot import Plot
 lazy from spn.viz.tokengame.games import Games
 
+# Aliases keep these imports lazy.
+type Estimates = Mapping[str, Estimate]
+type Controls = tuple[Control, ...]
+type Blocks = tuple[Block, ...]
+type Figure = Drawing | Plot
+type TokenGames = Games
+
 
 @immutable()
 class Revision:
@@ -43,7 +50,7 @@ class Revision:
     given: tuple[tuple[str, str], ...] = ()
     saves: int = 0
     run: tuple[tuple[str, str], ...] = ()
-    previous: Mapping[str, Estimate] = field(default_factory=dict, compare=False)
+    previous: Estimates = field(default_factory=dict, compare=False)
 
 
 @immutable(kw_only=True)
@@ -53,7 +60,7 @@ class Summary:
     `distributions` names the measures of a delay or of staleness, which can be shown as such.
     """
 
-    controls: tuple[Control, ...] = ()
+    controls: Controls = ()
     instances: tuple[str, ...] = ()
     measures: tuple[str, ...] = ()
     distributions: tuple[str, ...] = ()
@@ -89,16 +96,16 @@ class Panel:
         Whether the selected node, which the panel was to show, no longer exists.
     """
 
-    blocks: tuple[Block, ...] = ()
+    blocks: Blocks = ()
     html: str = ""
     data: dict[str, Any] | None = None
     error: str = ""
     progress: str = ""
     command: str = ""
-    figure: Drawing | Plot | None = None
+    figure: Figure | None = None
     summary: Summary | None = None
-    estimates: Mapping[str, Estimate] = field(default_factory=dict)
-    games: Games | None = None
+    estimates: Estimates = field(default_factory=dict)
+    games: TokenGames | None = None
     files: Mapping[Path, FileVersion] = field(default_factory=dict)
     is_obsolete: bool = False
 

@@ -4,15 +4,12 @@ import re
 from collections.abc import Callable
 from importlib import import_module
 from pathlib import PurePath
-from typing import TYPE_CHECKING
 
 from spn.core.figure import NetPoints
 from spn.core.immutable import immutable
 from spn.core.model import Model
 from spn.io.formats.choice import Choice
-
-if TYPE_CHECKING:
-    from spn.io.formats.plain import ExportedModel
+lazy from spn.io.formats.plain import ExportedModel
 
 
 @immutable(kw_only=True)

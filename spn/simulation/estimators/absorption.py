@@ -10,7 +10,7 @@ gives the right weight even to a class with the probability 1e-7.
 """
 
 import math
-lazy import warnings
+import warnings
 
 import numpy as np
 lazy from scipy.sparse import csc_matrix, eye

@@ -35,9 +35,9 @@ from spn.core.net.model import (
     cached_by_net,
 )
 from spn.core.source import Span
+from spn.solvers.deterministic.howard import Cycle, Edge, maximum_cycle_ratio, tokenless_cycle
 from spn.statespace.components import strong_components
 from spn.structural.marked_graph import precedence_graph
-lazy from spn.solvers.deterministic.howard import Cycle, Edge, maximum_cycle_ratio, tokenless_cycle
 
 
 @immutable(kw_only=True)

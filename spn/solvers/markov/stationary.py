@@ -98,13 +98,16 @@ class Stationary:
     tried: tuple[str, ...] = ()
 
 
+type Attempt = Callable[[], Solution | None]  # keeps the import of Solution lazy
+
+
 @immutable()
 class SolverAttempt:
     """A method to try: its name, the reason for it, the call, and the work that it may spend."""
 
     name: str
     reason: str
-    run: Callable[[], Solution | None]
+    run: Attempt
     allowance: float = math.inf
 
 

@@ -1,6 +1,6 @@
 """Checks that prove properties from routes, circuits or invariants, without listing markings.
 
-The provers are imported inside functions, because small nets are decided without loading Z3.
+The provers are imported lazily, because small nets are decided without loading Z3.
 """
 
 from collections.abc import Sequence

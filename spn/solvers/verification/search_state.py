@@ -1,6 +1,6 @@
 """What the stages of a search for verdicts share: the net, its provers and the findings so far.
 
-The provers are imported inside functions, because small nets are decided without loading Z3.
+The provers are imported lazily, because small nets are decided without loading Z3.
 """
 
 from abc import ABC, abstractmethod

@@ -1,6 +1,6 @@
 """The check of single sizes, for a property that has no proof for all parameter values.
 
-The provers are imported inside functions, because small nets are decided without loading Z3.
+The provers are imported lazily, because small nets are decided without loading Z3.
 """
 
 from collections.abc import Mapping, Sequence

@@ -71,6 +71,10 @@ STRETCHES: Final = (1.0, 1.4, 2.0, 2.8)  # of the gaps, tried until no labels ov
 POINTS_PER_UNIT: Final = {"cm": 72 / 2.54, "mm": 72 / 25.4, "in": 72, "pt": 1, "px": 0.75}
 MIN_WIDTH: Final = 72  # points; a smaller width has probably been given in the wrong unit
 _ALIASES: Final = {"gv": "dot", "tex": "tikz", "mmd": "mermaid"}
+# Aliases keep these imports lazy.
+type Content = Diagram | StateGraph
+type OptionalSchedule = Schedule | None
+type OptionalLayout = Layout | None
 
 
 @immutable(slots=False, repr=False, enforced=True)
@@ -93,11 +97,11 @@ class Drawing:
         Positions to use instead of computing them. Room for a legend is then always kept.
     """
 
-    diagram: Diagram | StateGraph
+    diagram: Content
     theme: str = "light"
-    schedule: Schedule | None = None
+    schedule: OptionalSchedule = None
     width: float | None = None
-    layout: Layout | None = None
+    layout: OptionalLayout = None
 
     @cached_property
     def scene(self) -> Scene:

@@ -10,6 +10,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
+lazy from pygraphviz import AGraph
+
 from spn.core.errors import AnalysisError, make_error
 
 TIMEOUT: Final = 60  # seconds
@@ -42,7 +44,7 @@ def render(source: str, output: str, engine: str = "dot") -> bytes:
         If Graphviz is unavailable (E0910), exceeds ``TIMEOUT`` (E0911) or fails (E0912).
     """
     try:
-        import pygraphviz
+        graph_class = AGraph
     except ImportError as error:
         # graphviz.pipe runs the same command, but has no timeout.
         return _run([_find_dot(error), f"-T{output}", f"-K{engine}"], source)
@@ -51,7 +53,7 @@ def render(source: str, output: str, engine: str = "dot") -> bytes:
         return _run([sys.executable, "-P", "-c", _CHILD_SCRIPT, output, engine], source)
     try:
         with _LOCK, _discard_messages():
-            return bytes(pygraphviz.AGraph(string=source).draw(format=output, prog=engine))
+            return bytes(graph_class(string=source).draw(format=output, prog=engine))
     # pygraphviz raises TypeError when rendering produces no output.
     except (ValueError, TypeError, OSError) as error:
         raise make_error(AnalysisError, "E0912", _FAILED, notes=[str(error)]) from None

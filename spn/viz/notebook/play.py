@@ -4,6 +4,9 @@ from dataclasses import field
 from html import escape
 from typing import Any
 
+lazy import traitlets
+lazy from anywidget import AnyWidget
+
 from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
 from spn.io.loading import ModelSource, load_if_path
@@ -68,8 +71,7 @@ def play(
     game_seed = fresh_seed() if seed is None else seed
     recording = find_recording(view, follow)
     try:
-        import anywidget
-        import traitlets
+        base = AnyWidget
     except ImportError:
         return RecordedGame(model.name, standalone(view, game_seed, recording=recording))
     content = {
@@ -79,7 +81,7 @@ def play(
         "data": traitlets.Dict().tag(sync=True),
     }
     data = describe_game(view, game_seed, recording) | {"svg": draw_board(model), "embedded": True}
-    widget = type("TokenGame", (anywidget.AnyWidget,), content)(data=data)
+    widget = type("TokenGame", (base,), content)(data=data)
     games = Games(view)
     widget.on_msg(
         lambda _widget, message, _buffers: widget.send(

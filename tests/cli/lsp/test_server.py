@@ -259,3 +259,16 @@ def test_missing_pygls_gives_install_hint(spn, monkeypatch) -> None:
     monkeypatch.setitem(sys.modules, "pygls.lsp.server", None)
     done = spn("lsp")
     assert done.code == 2 and 'pip install -e ".[lsp]"' in done.err
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("name", ["run#2", "50%25 load", "größe"])
+def test_imports_are_found_in_a_folder_whose_name_is_escaped(talk, tmp_path: Path, name) -> None:
+    folder = tmp_path / name
+    folder.mkdir()
+    (folder / "net.spn").write_text(TEXT, encoding="utf-8")
+
+    async def conversation(s: Session) -> None:
+        assert await s.diagnostics() == []
+
+    talk(folder, conversation, 'import "net.spn"\n')

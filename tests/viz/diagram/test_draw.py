@@ -2,7 +2,6 @@
 
 import json
 import os
-import sys
 import xml.etree.ElementTree as ET
 from fractions import Fraction
 from pathlib import Path
@@ -284,22 +283,22 @@ def test_a_file_that_cannot_be_written_is_named(tmp_path: Path) -> None:
         draw(server(), tmp_path / "no/such/net.dot")
 
 
-def test_missing_graphviz_is_reported_and_dot_output_still_works(monkeypatch) -> None:
+def test_missing_graphviz_is_reported_and_dot_output_still_works(monkeypatch, uninstall) -> None:
     monkeypatch.setenv("PATH", os.devnull)
-    monkeypatch.setitem(sys.modules, "pygraphviz", None)
+    uninstall("pygraphviz", graphviz.__name__)
     with pytest.raises(AnalysisError, match="E0910"):
         draw(server()).render("svg")
     assert draw(server()).render("dot").startswith(b"digraph")
 
 
 @posix_only
-def test_the_dot_program_is_used_only_as_a_fallback(monkeypatch, tmp_path: Path) -> None:
+def test_the_dot_program_is_used_only_as_a_fallback(monkeypatch, uninstall, tmp_path: Path) -> None:
     program = tmp_path / "dot"
     program.write_text('#!/bin/sh\necho "called with $1"\n')
     program.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
     assert json.loads(graphviz.render("digraph {a}", "json"))["directed"]
-    monkeypatch.setitem(sys.modules, "pygraphviz", None)
+    uninstall("pygraphviz", graphviz.__name__)
     assert graphviz.render("digraph {a}", "json") == b"called with -Tjson\n"
 
 

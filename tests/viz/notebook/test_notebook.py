@@ -134,8 +134,8 @@ def test_viz_is_imported_lazily() -> None:
 # --- the game -------------------------------------------------------------------------------------
 
 
-def test_game_falls_back_to_an_iframe(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(sys.modules, "anywidget", None)
+def test_game_falls_back_to_an_iframe(uninstall) -> None:
+    uninstall("anywidget", "spn.viz.notebook.play")
     displayed = play(spn.parse(CELL), seed=1)
     assert isinstance(displayed, RecordedGame)
     assert (
