@@ -18,7 +18,6 @@ from pathlib import Path
 from typing import IO, Any, NamedTuple
 
 import numpy as np
-import orjson
 from numpy.typing import NDArray
 
 from spn.core.compiled import CompiledNet
@@ -322,10 +321,11 @@ class _File:
             f'{{"otherData": {json.dumps(about)},\n"displayTimeUnit": "ms",\n"traceEvents": ['
         )
         self._comma = "\n"
+        self._encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 
     def put(self, events: Iterable[Event]) -> None:
         for event in events:
-            self.stream.write(self._comma + orjson.dumps(event).decode())
+            self.stream.write(self._comma + self._encode(event))
             self._comma = ",\n"
 
     def close(self) -> None:

@@ -127,7 +127,7 @@ class Source:
     @property
     def sha256(self) -> str:
         """The hexadecimal digest of the bytes read so far."""
-        return self.digest.hexdigest()
+        return str(self.digest.hexdigest())
 
 
 def decode_head(head: bytes) -> str:

@@ -1,16 +1,12 @@
 """Streaming JSON parser that tolerates unterminated arrays and trailing commas.
 
-The array elements in a sliding window are parsed in one call to orjson. The standard library's
-scanner handles input that orjson rejects. This is as fast as parsing the entire file, while
-memory use is bounded by the window.
+The elements of an array are parsed from a sliding window, which bounds the use of memory.
 """
 
 import json
 import re
 from collections.abc import Iterator
 from typing import Any, NamedTuple
-
-import orjson
 
 from spn.core.errors import DataError, SpnError, make_error
 from spn.traces.errors import make_content_error
@@ -19,8 +15,7 @@ from spn.traces.files import HEAD, Source
 CONTEXT_LENGTH = 30  # characters shown on each side of a syntax error
 MAX_VALUE_LENGTH = 1 << 28  # characters of one value
 AHEAD = 64  # errors this close to the window's end may vanish after a refill
-_SCAN: Any = json.JSONDecoder(strict=False).scan_once  # type: ignore[attr-defined]  # control characters inside strings are taken as they are
-_MIN_FAST_LENGTH = 1 << 12  # characters
+_DECODE = json.JSONDecoder(strict=False).raw_decode  # accepts control characters in strings
 _SPACE = re.compile(r"[ \t\r\n]*").match
 _BETWEEN = re.compile(r"[ \t\r\n]*(,?)[ \t\r\n]*").match
 # PyTorch has written these, without quotes, for the rate of a copy that took no time
@@ -95,16 +90,15 @@ class Window:
         """Parse one value. Raise EOFError if truncated, or DataError (E0802) if malformed."""
         while True:
             try:
-                value, end = _SCAN(self.text, self.at)
-            except StopIteration as stop:
-                message = "a value was expected"
-                position = int(stop.value)
-                if _NOT_FINITE.match(self.text, position):
+                value, end = _DECODE(self.text, self.at)
+            except json.JSONDecodeError as error:
+                position = error.pos
+                message = error.msg.replace("Expecting value", "a value was expected")
+                if message != error.msg and _NOT_FINITE.match(self.text, position):
                     self.text = self.text[:position] + _replace_not_finite(self.text[position:])
                     continue
-            except json.JSONDecodeError as error:
-                message = error.msg
-                position = error.pos
+            except ValueError:
+                raise self.syntax_error("a number has too many digits") from None
             except RecursionError:
                 raise make_content_error(
                     f"{self.source.path} nests its values too deeply to be a trace",
@@ -186,8 +180,8 @@ class Document:
             pass
         text = window.text[window.at : window.at + HEAD]
         try:
-            _, end = _SCAN(text, 0)
-        except StopIteration, json.JSONDecodeError, RecursionError:
+            _, end = _DECODE(text, 0)
+        except ValueError, RecursionError:
             return False
         return text[_SPACE(text, end).end() :][:1] == "{"  # type: ignore[union-attr]  # the pattern matches everywhere
 
@@ -250,48 +244,23 @@ def _replace_not_finite(text: str) -> str:
     return _STRING_OR_NOT_FINITE.sub(lambda m: m["string"] or "NaN".rjust(len(m[0])), text)
 
 
-def _parse_batch_fast(text: str, at: int) -> tuple[list[Any], int] | None:
-    """Parse a batch in one call to orjson, which is twice as fast as scanning.
-
-    The batch is assumed to end at the last occurrence of the text that separates the first two
-    elements. Returns None if that guess is wrong or orjson rejects the input.
-    """
-    try:
-        _, last = _SCAN(text, at)
-    except StopIteration, json.JSONDecodeError, RecursionError:
-        return None
-    indent = len(text[at:last]) - len(text[at : last - 1].rstrip()) - 1
-    follows = _BETWEEN(text, last)
-    between = text[last - 1 - indent : follows.end() + 1]  # type: ignore[union-attr]  # the pattern matches everywhere
-    end = text.rfind(between, last) + indent + 1 if between.endswith("{") else -1
-    if end <= last:
-        return None
-    try:
-        return orjson.loads(f"[{text[at:end]}]"), end
-    except ValueError:
-        return None
-
-
 def _parse_batch(text: str, at: int, comma: bool) -> tuple[list[Any], int]:
     """Return the complete objects from ``at`` onward and the position after the last.
 
     Objects are separated by commas if ``comma`` is true, otherwise by whitespace. Anything
     unexpected ends the batch and is left for the caller to diagnose.
     """
-    quick = _parse_batch_fast(text, at) if comma and len(text) - at > _MIN_FAST_LENGTH else None
-    if quick is not None and all(value.__class__ is dict for value in quick[0]):
-        return quick
     values: list[Any] = []
     last = at
     try:
         while text[at] == "{":
-            value, last = _SCAN(text, at)
+            value, last = _DECODE(text, at)
             values.append(value)
             follows = _BETWEEN(text, last)
             at = follows.end()  # type: ignore[union-attr]  # the pattern matches everywhere
             if comma and not follows[1]:  # type: ignore[index]  # the pattern matches everywhere
                 break
-    except StopIteration, json.JSONDecodeError, RecursionError, IndexError:
+    except ValueError, RecursionError, IndexError:
         pass
     return values, last
 

@@ -11,7 +11,6 @@ from hypothesis import strategies as st
 
 from spn.core.errors import DataError
 from spn.traces.files import Source
-from spn.traces.readers import jsonstream
 from spn.traces.readers.jsonstream import Document
 
 KEYS = st.text(alphabet='ab"{}[],:\\ \n', max_size=4)
@@ -84,15 +83,18 @@ def test_lines_of_values(size: int) -> None:
     assert elements("\n".join(json.dumps(o) for o in objects), size)[0] == objects
 
 
-def test_both_parsers_agree_on_a_long_array(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_long_array_with_brackets_in_its_strings() -> None:
     objects = [
         {"name": f'f<"{i}">, {{', "args": [{"deep": [{}]}, {"deep": {"x": "}, {"}}], "ts": i / 7}
         for i in range(500)
     ]
     text = json.dumps({"traceEvents": objects}, indent=2)
     assert elements(text, 5000)[0] == objects
-    monkeypatch.setattr(jsonstream, "_parse_batch_fast", lambda text, at: None)
-    assert elements(text, 5000)[0] == objects
+
+
+def test_a_number_with_too_many_digits_is_an_error() -> None:
+    with pytest.raises(DataError, match="too many digits"):
+        elements(f'[{{"ts": {"9" * 5000}}}]', 10_000)
 
 
 @pytest.mark.parametrize(
