@@ -3,14 +3,13 @@
 import inspect
 import re
 from collections.abc import Sequence
-from contextlib import suppress
+from itertools import takewhile
 from pkgutil import resolve_name
-from typing import Annotated, Any, get_args, get_type_hints
+from typing import Annotated, Any, get_type_hints
 
 import typer
-from typer.core import TyperCommand, TyperGroup
 
-from spn.cli.command import Command
+from spn.cli.command import AnalysisCommand, Command
 from spn.cli.inputs import OPTION_TYPES, expand_wildcards
 from spn.core.version import __version__
 
@@ -56,81 +55,6 @@ EXIT_CODES = (
 )
 
 
-class _TaskGroup(TyperGroup):
-    """Lists the commands by task."""
-
-    def format_commands(self, ctx: Any, formatter: Any) -> None:
-        width = max(map(len, COMMANDS))
-        for task, group in COMMANDS_BY_TASK.items():
-            with formatter.section(task):
-                formatter.write_dl([(name.ljust(width), text) for name, (_, text) in group.items()])
-
-
-class _StrictCommand(TyperCommand):
-    """Records which options were given, and rejects repeated or empty ones."""
-
-    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        flags = {name for parameter in self.params for name in parameter.opts}
-        for word in args:
-            name = word.partition("=")[0]
-            key = name[2:].replace("-", "_")
-            if (
-                name.startswith("--")
-                and name not in flags
-                and "-O" in flags
-                and key in OPTION_TYPES
-            ):
-                ctx.fail(f"No such option: {name}. Use -O {key}=VALUE.")
-        values, extra, order = self.make_parser(ctx).parse_args(args=list(args))
-        typed = ctx.meta["typed"] = {}
-        for parameter in order:
-            if parameter.param_type_name == "option":
-                name = parameter.opts[0]
-                value = values.get(parameter.name or "")
-                if parameter.name in typed and not parameter.multiple:
-                    ctx.fail(f"{name} may be given only once")
-                if not all(
-                    str(v).strip(", ") for v in (value if isinstance(value, list) else [value])
-                ):
-                    ctx.fail(f"{name} must not be empty")
-                typed[parameter.name] = name
-        # Typer converts values with pydantic, whose import takes a quarter of a small solution. It is
-        # needed only for help, and to say what is wrong with a command line.
-        with suppress(ValueError, typer.BadParameter):
-            if not extra and all(values.get(p.name) for p in self.params if p.required):
-                ctx.params = self._convert(values)
-                return []
-        return super().parse_args(ctx, args)
-
-    def _convert(self, values: dict[str, Any]) -> dict[str, Any]:
-        """Convert the values that were given, or raise ValueError to leave that to Typer."""
-        assert self.callback is not None
-        declared = inspect.signature(self.callback).parameters
-        converted = {}
-        for name, value in values.items():
-            if name not in declared:
-                raise ValueError(name)
-            if value is not None:
-                converted[name] = _convert_value(value, *get_args(declared[name].annotation))
-        return converted
-
-
-def _convert_value(value: Any, kind: Any, declaration: Any) -> Any:
-    """Convert a text, flag or count, or raise ValueError if it is anything else or is invalid."""
-    if isinstance(value, list | tuple):
-        if kind in (list[str], list[str] | None) and not declaration.parser:
-            return list(value) or None
-    elif declaration.parser:
-        return declaration.parser(value)
-    elif kind in (bool, str, str | None):
-        return value
-    elif kind in (int, int | None) and re.fullmatch("[0-9]+", value):
-        number = int(value)
-        if number >= (declaration.min or 0) and declaration.max is None:
-            return number
-    raise ValueError(value)
-
-
 def _print_version(requested: bool) -> None:
     if requested:
         print(f"spn {__version__}")
@@ -148,35 +72,76 @@ def _root(
     """
 
 
+def parse_command(argv: Sequence[str]) -> Command | int:
+    """Return the command to run, or an exit code if the command line only asks for help."""
+    try:
+        parsed: Command | int = build_app(argv)(list(argv), "spn", standalone_mode=False)
+    except typer.TyperException as error:
+        unknown = re.match(r"No such option: (--[\w-]+)", error.format_message())
+        if unknown and (key := unknown[1][2:].replace("-", "_")) in OPTION_TYPES:
+            kind = resolve_name(COMMANDS[argv[0]][0]) if argv[0] in COMMANDS else Command
+            if issubclass(kind, AnalysisCommand):
+                raise typer.TyperException(f"{unknown[0]}. Use -O {key}=VALUE.") from None
+        raise
+    return parsed
+
+
 def build_app(argv: Sequence[str]) -> typer.Typer:
     """Build an application that parses a command line and returns the :class:`Command`."""
     app = typer.Typer(
-        cls=_TaskGroup,
         callback=_root,
+        help=f"{inspect.getdoc(_root)}\n\n{_list_commands()}",
         epilog=EXIT_CODES,
         add_completion=False,
         rich_markup_mode=None,
-        context_settings={
-            "help_option_names": ["-h", "--help"],
-            "max_content_width": 100,
-            "default_map": {"help": False},  # Typer would validate its own None with pydantic.
-        },
+        pretty_exceptions_enable=False,
+        context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
     )
-    for name, (location, summary) in COMMANDS.items():
+    for name, (location, _) in COMMANDS.items():
         if name in argv[:2]:
             kind = resolve_name(location)
             # \b keeps the line breaks of a paragraph that starts with a heading.
             help = re.sub(r"\n\n(?=.*:\n)", "\n\n\b\n", inspect.getdoc(kind) or "")
-            app.command(name, cls=_StrictCommand, help=help)(_constructor(kind, argv))
+            app.command(name, help=help, hidden=True)(_constructor(kind, argv))
         else:
-            app.command(name, help=summary)(lambda: None)
+            app.command(name, hidden=True)(lambda: None)
     return app
+
+
+def _list_commands() -> str:
+    """List the commands by task. Typer groups them only in the slower help that Rich draws."""
+    width = max(map(len, COMMANDS))
+    return "\n".join(
+        f"\b\n{task}:\n"
+        + "".join(f"  {name:{width}}  {text}\n" for name, (_, text) in group.items())
+        for task, group in COMMANDS_BY_TASK.items()
+    )
+
+
+def _find_given(ctx: typer.Context, argv: Sequence[str]) -> dict[str, str]:
+    """Return the flag of each option that was given. Reject repeated and empty options."""
+    flags = {parameter.name: parameter.opts for parameter in ctx.command.params}
+    words = [word.partition("=")[0] for word in takewhile(lambda word: word != "--", argv)]
+    given = {}
+    for name, value in ctx.params.items():
+        source = ctx.get_parameter_source(name)
+        flag = flags[name][0]
+        if not (source and source.name == "COMMANDLINE" and flag.startswith("-")):
+            continue
+        is_list = isinstance(value, list | tuple)
+        if not is_list and sum(word in flags[name] for word in words) > 1:
+            ctx.fail(f"{flag} may be given only once")
+        if not all(str(item).strip(", ") for item in (value if is_list else [value])):
+            ctx.fail(f"{flag} must not be empty")
+        given[name] = flag
+    return given
 
 
 def _constructor(kind: type[Command], argv: Sequence[str]) -> Any:
     """Return a function whose signature, which Typer reads, lists the fields of a command."""
 
     def construct(ctx: typer.Context, **values: Any) -> Command:
+        given = _find_given(ctx, argv)
         # Other values may contain a * of their own, as in -p "size=2*batch".
         for name in ("files", "measured", "validate"):
             if values.get(name):
@@ -186,7 +151,7 @@ def _constructor(kind: type[Command], argv: Sequence[str]) -> Any:
             if others:
                 ctx.fail(f"{text} matches several files, but this command takes only one")
         command = kind(**values)
-        command.typed = ctx.meta["typed"]
+        command.typed = given
         command.argv = argv
         return command
 

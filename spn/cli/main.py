@@ -11,9 +11,8 @@ from contextlib import nullcontext
 
 import typer
 
-from spn.cli.app import COMMANDS, build_app
+from spn.cli.app import COMMANDS, parse_command
 from spn.cli.codes import Code, error_code
-from spn.cli.command import Command
 from spn.cli.terminal import discard, print_diagnostics, print_error, status, supervise
 from spn.core.errors import RunInterruptedError, SpnError
 from spn.core.files import record_reads
@@ -47,9 +46,9 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 def _run(argv: list[str], *, owns_process: bool) -> int:
     try:
-        parser = typer.main.get_command(build_app(argv))
-        with parser.make_context("spn", list(argv)) as context:
-            command: Command = parser.invoke(context)
+        command = parse_command(argv)
+        if isinstance(command, int):
+            return command
         command.check_outputs()
         status.must_go_on = command.writes_files()
         status.lost_output = None
@@ -59,8 +58,6 @@ def _run(argv: list[str], *, owns_process: bool) -> int:
             raise status.lost_output
         sys.stdout.flush()
         return code
-    except typer.Exit as stop:
-        return stop.exit_code
     except typer.TyperException as error:
         name = f" {argv[0]}" if argv and argv[0] in COMMANDS else ""
         print_error(error.format_message(), f"see `spn{name} --help`")

@@ -3,10 +3,8 @@
 import ast
 import re
 import shlex
-from dataclasses import fields
 from functools import cache
 from pathlib import Path
-from pkgutil import resolve_name
 
 import pytest
 import typer
@@ -14,7 +12,6 @@ import typer
 from spn.cli.app import COMMANDS, build_app
 from spn.cli.command import Command
 from spn.cli.inputs import FLAGS, OPTION_TYPES
-from spn.core.errors import SpnError
 from spn.solvers.auto.methods import METHODS, load_method
 from tests.cli.conftest import Run
 
@@ -87,7 +84,7 @@ MODES = [
 @cache
 def options(name):
     command = typer.main.get_command(build_app([name])).commands[name]
-    return [p for p in command.params if p.param_type_name == "option"]
+    return [p for p in command.params if p.opts[0].startswith("-")]
 
 
 def example(option):
@@ -240,29 +237,3 @@ def test_cdf_says_that_it_leaves_out_sweeps(spn: Run) -> None:
     Path("swept.spn").write_text(Path("mm1k.spn").read_text() + "sweep room in 2..3\n")
     command = ("solve", "swept.spn", "--cdf", "time until #queue == 2")
     assert "sweeps are not evaluated with --cdf" in spn(*command).err
-
-
-@pytest.mark.parametrize("name", COMMANDS)
-def test_values_are_converted_as_typer_does(name, monkeypatch):
-    def parse(argv):
-        parser = typer.main.get_command(build_app(argv))
-        try:
-            with parser.make_context("spn", list(argv)) as context:
-                return parser.invoke(context)
-        except (typer.TyperException, SpnError) as error:
-            return str(error)
-
-    def decline(*_):
-        raise ValueError
-
-    files = [
-        "a" for field in fields(resolve_name(COMMANDS[name][0])) if field.name in ("file", "files")
-    ]
-    lines = [[name], [name, *files], [name, *files, "b"]]
-    for o in options(name):
-        if o.param_type_name == "option":
-            values = [[]] if o.is_flag else [["0"], ["2"], ["0.5"], ["-1"], ["x=1"]]
-            lines += [[name, o.opts[0], *value, *files] for value in values]
-    ours = [parse(line) for line in lines]
-    monkeypatch.setattr("spn.cli.app._StrictCommand._convert", decline)
-    assert ours == [parse(line) for line in lines]
