@@ -36,8 +36,10 @@ lazy from spn.core.result_table import ResultTable
 lazy from spn.core.source import Source
 lazy from spn.core.training import describe_layers, is_training
 lazy from spn.experiments.histogram import histogram
+lazy from spn.experiments.journal import read_stored_models
 lazy from spn.io.loading import load, overridable_names
 lazy from spn.io.parameter_files import read_settings
+lazy from spn.io.resuming import use_stored_models
 lazy from spn.routes.gradients.description import describe_gradients
 lazy from spn.routes.jobs.delays import describe_job_routes
 lazy from spn.simulation.executors import cluster
@@ -342,6 +344,8 @@ class AnalysisCommand(ModelCommand):
             options["precise_for"] = parse_names(str(options["precise_for"]))
         with budget.limit(self.max_seconds), status.stage("working"), ExitStack() as stack:
             self.check_formats(plottable=True)
+            if self.checkpoint:
+                stack.enter_context(use_stored_models(self.checkpoint, read_stored_models))
             if self.scheduler:
                 options["executor"] = stack.enter_context(cluster(self.scheduler))
             return self.analyse(options)

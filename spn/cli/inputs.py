@@ -24,6 +24,7 @@ from spn.core.resources import folder
 from spn.core.shell import join_command
 lazy from spn.core.expr.units import TIME_UNITS
 lazy from spn.io.sources import STDIN, split_net_name
+lazy from spn.io.stored_models import read_substitute
 
 MAX_POINTS = 100_000
 INTEGERS = re.compile(r"([+-]?\d+)(?:\s*\.\.\s*([+-]?\d+))?")  # one, or a range
@@ -67,6 +68,8 @@ def model_file(text: str) -> Path:
     if text in ("-", str(STDIN)):
         return STDIN
     path, net = split_net_name(text)
+    if read_substitute(path) is not None:
+        return path
     if not path.exists():
         parent = path.parent if path.parent.is_dir() else Path()
         raise _missing_file_error(

@@ -23,6 +23,7 @@ from spn.experiments.histogram import assert_sums_to_one
 from spn.experiments.transient import check_points, choose_time_unit, merge_point_notes, round_up
 from spn.io.loading import ModelSource, load_if_path
 from spn.simulation.estimators.transient import mean_of
+from spn.simulation.resuming import resumes_simulation
 from spn.solvers import Simulation, solve
 from spn.solvers.auto.methods import AUTO
 from spn.solvers.auto.options import check_targets
@@ -34,6 +35,7 @@ SMALL_PROBABILITY = 0.2  # A smaller one needs only the half-width that this one
 
 
 @budget.limited
+@resumes_simulation
 def cdf(
     model: ModelSource,
     of: str,

@@ -33,6 +33,7 @@ from spn.simulation.estimators.staleness import (
 )
 from spn.simulation.estimators.support import SupportFinder
 from spn.simulation.estimators.transient import mean_of
+from spn.simulation.resuming import resumes_simulation
 from spn.simulation.run import resolve_seed, simulate
 from spn.solvers import Simulation, solve
 from spn.solvers.auto.methods import AUTO
@@ -50,6 +51,7 @@ MAX_GAP = 3  # half-widths by which control variates can have moved a probabilit
 TOLERANCE = 1e-9  # relative tolerance for non-integer values
 
 
+@resumes_simulation
 def histogram(
     model: ModelSource,
     of: str | Operators,

@@ -1,6 +1,7 @@
 """The checkpoint of an experiment: a header, then one line of JSON per finished point.
 
 A line holds the point's key, the fingerprint of its inputs, its result and, after 0.7.0, its writer.
+A line that is an object has all bundled models, before the first point that reads one of them.
 Lines are only ever appended. Later releases must read them all, so a field that is added to a result
 needs a default, and one that is renamed needs a translation here.
 """
@@ -19,7 +20,9 @@ from spn.core.immutable import immutable
 from spn.core.note import Note, NoteKind
 from spn.core.outputs import write
 from spn.core.result import Estimate, Provenance, RecurrentClass, Result, Verdict, value_to_json
-from spn.simulation.checkpoint import access_error
+from spn.io.resuming import resumes
+from spn.io.stored_models import StoredModels, Substitution, read_installed
+from spn.simulation.checkpoint import access_error, read_models
 from spn.simulation.corrections import Writer, newer_file_error
 
 FORMAT = 1
@@ -39,12 +42,14 @@ class Journal:
     """An append-only file of results. A line that was cut off by a crash is skipped.
 
     ``entries`` has the last entry for each key. ``seed`` is that of the run that created the file.
-    ``failed`` is the last write error, or "".
+    ``models`` are the last ones that it holds. ``failed`` is the last write error, or "".
     """
 
     def __init__(self, path: StrPath, seed: int) -> None:
         self.path = Path(path)
         self.entries: dict[str, Entry] = {}
+        self.models: StoredModels | None = None
+        self._has_current_models = False
         self.failed = ""
         if not self.path.is_file() or not self.path.stat().st_size:
             write(f"spn experiment {FORMAT}, seed {seed}".encode(), path)
@@ -53,8 +58,11 @@ class Journal:
                 self.seed = self._read_header(file.readline(MAX_HEADER).rstrip())
                 for line in file:
                     with suppress(ValueError, TypeError, KeyError):
-                        key, *values = json.loads(line)
-                        self.entries[key] = _restore_entry(*values)
+                        match json.loads(line):
+                            case {"models": models}:
+                                self.models = StoredModels(**models)
+                            case [key, *values]:
+                                self.entries[key] = _restore_entry(*values)
         except OSError as error:
             raise access_error(self.path, "read", error.strerror or str(error)) from None
 
@@ -66,14 +74,49 @@ class Journal:
             raise make_error(DataError, "E0720", message, help="choose another file name")
         return int(match[1])
 
+    def find_models(self) -> StoredModels | None:
+        """Return the bundled models behind the entries, also for a release that stored none."""
+        versions = [entry.writer.version for entry in self.entries.values()]
+        return self.models or (StoredModels.of_release(versions[-1]) if versions else None)
+
+    def append_models(self, substitution: Substitution | None) -> None:
+        """Record the bundled models that are in use, unless the file has them.
+
+        A later run may add other models to a comparison, so those that are not read count too.
+        """
+        if self._has_current_models:
+            return
+        self._has_current_models = True
+        models = StoredModels(Writer.current().version, read_installed())
+        if substitution and substitution.texts:
+            models = StoredModels(
+                substitution.stored.version, {**models.texts, **substitution.texts}
+            )
+        if self.models is None or (not substitution and self.models.select_changed()):
+            self._append_line({"models": asdict(models)})
+
     def append(self, key: str, fingerprint: str, result: Result) -> None:
-        """Record a finished point. On failure, note the error, so that the result is not lost."""
-        values = [key, fingerprint, asdict(result), asdict(Writer.current())]
+        """Record a finished point."""
+        self._append_line([key, fingerprint, asdict(result), asdict(Writer.current())])
+
+    def _append_line(self, values: object) -> None:
+        """On failure, note the error, so that the result is not lost."""
         try:
             with self.path.open("a", encoding="ascii") as file:
                 file.write("\n" + json.dumps(values, default=value_to_json))
         except OSError as error:
             self.failed = error.strerror or str(error)
+
+
+def read_stored_models(path: StrPath) -> StoredModels | None:
+    """Return the bundled models of a checkpoint of either kind, or None for any other file."""
+    with suppress(OSError, DataError):  # The analysis reports this.
+        if Path(path).is_file() and Path(path).stat().st_size:
+            return read_models(path) or Journal(path, 0).find_models()
+    return None
+
+
+resumes_experiment = resumes(read_stored_models)
 
 
 def _restore_entry(

@@ -17,6 +17,7 @@ from spn.routes.gradients.flow import explain_obstacle, trace_gradients
 from spn.routes.gradients.roles import get_worker
 from spn.routes.gradients.route import GradientFlow
 from spn.simulation.estimators.staleness import list_age_measures
+from spn.simulation.resuming import resumes_simulation
 from spn.simulation.run import simulate
 
 SHARE = "share"
@@ -30,6 +31,7 @@ LEGEND = (
 )
 
 
+@resumes_simulation
 def per_worker(model: ModelSource, *, precision: float = PRECISION, **options: Any) -> ResultTable:
     """Estimate each worker's share of the applied gradients, and their staleness and age.
 

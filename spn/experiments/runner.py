@@ -27,7 +27,7 @@ from spn.core.errors import (
 from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.units import read_literal_unit
 from spn.core.files import StrPath
-from spn.core.formatting import common_unit, join_names, number, with_unit
+from spn.core.formatting import common_unit, join_names, list_first, number, with_unit
 from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.core.measure import DISCARDED, STALENESS, STALENESS_P99, follows_gradients
@@ -41,6 +41,8 @@ from spn.experiments.journal import Entry, Journal
 from spn.experiments.paired import PairedSimulation
 from spn.experiments.pool import LocalPool, can_start_workers
 from spn.io.loading import ModelSource, load
+from spn.io.resuming import list_bundled
+from spn.io.stored_models import StoredModels, Substitution, get_substitution, substitute
 from spn.lang.dependencies import list_effective
 from spn.lang.overrides import Params
 from spn.routes.gradients.flow import find_obstacle
@@ -56,6 +58,7 @@ from spn.solvers.auto.selection import resolve_method
 
 GRACE_SECONDS = 1.5  # for workers to return partial estimates after the deadline
 KEY_LENGTH = 64  # characters of a point's key in a checkpoint, before its variant
+MAX_SHOWN = 40  # stored results in one message
 OUT_OF_TIME = Note(
     "partial result: the time limit was reached, so only what was finished is shown; raise "
     "--max-seconds (max_seconds in Python)",
@@ -370,6 +373,7 @@ class _Task:
     share: float  # of the time that remains when the task starts
     granted: float  # an equal part of the time limit, by which methods are chosen
     saved_fingerprint: str | None  # None without a checkpoint
+    substitution: Substitution | None  # for the models of the checkpoint
 
 
 @dataclass(slots=True)
@@ -381,6 +385,7 @@ class _Outcome:
     parameters: tuple[Parameter, ...] = ()
     settings: tuple[tuple[str, str, str, bool], ...] = ()
     fingerprint: str = ""
+    reads_bundled: bool = False
 
 
 def _list_settings(model: Model) -> Iterator[tuple[str, str, str, bool]]:
@@ -400,7 +405,8 @@ def _solve_task(task: _Task) -> _Outcome:
     try:
         with budget.resume(task.deadline - time.time(), task.granted):
             budget.check()
-            model = task.point.load()
+            with substitute(task.substitution):
+                model = task.point.load()
             require_measures(model)
             outcome.parameters = tuple(
                 replace(p, span=None, dimension=NUMBER if model.unitless else p.dimension)
@@ -410,6 +416,7 @@ def _solve_task(task: _Task) -> _Outcome:
                 outcome.settings = tuple(_list_settings(model))
             if task.saved_fingerprint is not None:
                 outcome.fingerprint = _fingerprint(task, model, Writer.current())
+                outcome.reads_bundled = bool(list_bundled(model))
             if outcome.fingerprint != task.saved_fingerprint:
                 with budget.share(task.share):
                     # An override may matter only at other points; see describe_unused.
@@ -437,8 +444,45 @@ def _fingerprint(task: _Task, model: Model, writer: Writer) -> str:
     has_roles = writer.revision >= ROLES_REVISION and any(map(follows_gradients, model.measures))
     roles = [getattr(model.net.compact.roles, role) for role in ROLES if has_roles]
     return _hash(
-        digest(model), model.parameters, model.properties, *method, options, writer.version, *roles
+        digest(writer.view(model)),
+        model.parameters,
+        model.properties,
+        *method,
+        options,
+        writer.version,
+        *roles,
     )
+
+
+def _has_same_inputs(entry: Entry, task: _Task, model: Model) -> bool:
+    """Return whether an entry is of this point. A new parameter counts only if it changes the net."""
+    if entry.result and (stored := entry.result.provenance):
+        known = tuple(p for p in model.parameters if p.name in stored.parameters)
+        if entry.fingerprint == _fingerprint(task, replace(model, parameters=known), entry.writer):
+            return True
+    return entry.fingerprint == _fingerprint(task, model, entry.writer)
+
+
+def _has_same_values(entry: Entry, model: Model) -> bool:
+    stored = entry.result.provenance if entry.result else None
+    return stored is not None and all(
+        stored.parameters.get(p.name, float(p.value)) == float(p.value) for p in model.parameters
+    )
+
+
+def _explain_mismatch(entry: Entry, model: Model, journal: Journal) -> str:
+    """Return why an entry for the same coordinates is not of this point."""
+    stored = journal.models or StoredModels.of_release(entry.writer.version)
+    read = list_bundled(model)
+    changed = [n for n, text in stored.select_changed().items() if read.get(n, text) != text]
+    return stored.describe_change(changed) if changed else "the model or the options differ"
+
+
+def _list_results(entry: Entry, point: Point) -> list[str]:
+    """Format the values of an entry, as in ``steps = 7.04 1/s (ring, workers = 2)``."""
+    where = ", ".join(str(v) if n == MODEL else f"{n} = {v}" for n, v in point.coordinates.items())
+    measures = entry.result.measures if entry.result else {}
+    return [f"{name} = {value} ({where})" for name, value in measures.items()]
 
 
 def _examine(entry: Entry, point: Point, model: Model, path: StrPath) -> str:
@@ -449,7 +493,8 @@ def _examine(entry: Entry, point: Point, model: Model, path: StrPath) -> str:
         with suppress(SpnError):
             model = replace(point, measures=list(entry.result.measures)).load()
     options = entry.result.provenance.options if entry.result.provenance else {}
-    entry.writer.check_meaning(model, path, has_horizon=bool(options.get("horizon")))
+    held = f"it holds {list_first(_list_results(entry, point), MAX_SHOWN)}"
+    entry.writer.check_meaning(model, path, held, has_horizon=bool(options.get("horizon")))
     return entry.writer.find_doubt(model, entry.result)
 
 
@@ -482,7 +527,9 @@ class _Batch:
         self.outcomes: dict[int, _Outcome] = {}
         self.resumed = 0
         self.inherited: set[str] = set()  # the other versions whose entries are used
-        self.outdated: dict[tuple[str, str], None] = {}  # the version and fault of other entries
+        self.substitution = get_substitution()
+        # By the version and fault of other entries: those of their results that were not wrong.
+        self.outdated: dict[tuple[str, str], list[str]] = {}
         self.store_lock = threading.Lock()
         self.cutoff = time.monotonic() + budget.remaining() + GRACE_SECONDS
 
@@ -517,20 +564,19 @@ class _Batch:
                 continue
             # A variant that does not select the stream is only a label, which a release may change.
             candidates = others[key[:KEY_LENGTH]] if task.point.stream else [own] if own else []
-            matches = (
-                e for e in candidates if e.fingerprint == _fingerprint(task, model, e.writer)
-            )
+            matches = (e for e in candidates if _has_same_inputs(e, task, model))
             if entry := next(matches, None):
                 doubt = _examine(entry, task.point, model, journal.path)
                 if doubt:
-                    self.outdated[entry.writer.version, doubt] = None
+                    self.outdated.setdefault((entry.writer.version, doubt), [])
                     journal.entries.pop(key, None)
                 else:
                     self.inherited.add(entry.writer.version)
                     fingerprint = _fingerprint(task, model, current)
                     journal.entries[key] = Entry(fingerprint, entry.result, current)
-            elif own:
-                self.outdated[own.writer.version, "the model or the options differ"] = None
+            elif entry := own or next((e for e in candidates if _has_same_values(e, model)), None):
+                fault = entry.writer.version, _explain_mismatch(entry, model, journal)
+                self.outdated.setdefault(fault, []).extend(_list_results(entry, task.point))
 
     def _dispatch(self, indices: Sequence[int], share: float | None = None) -> None:
         if self.backend is None:
@@ -590,7 +636,10 @@ class _Batch:
             )
         deadline = time.time() + budget.remaining()
         granted = budget.granted() / len(self.points)
-        return _Task(self.points[i], self.solver, options, deadline, share, granted, saved)
+        point = self.points[i]
+        return _Task(
+            point, self.solver, options, deadline, share, granted, saved, self.substitution
+        )
 
     def _is_final(self, result: Result) -> bool:
         """Return whether to keep a result. Another time limit may let it converge."""
@@ -629,6 +678,8 @@ class _Batch:
         result = outcome.result
         with self.store_lock:
             if self.journal and result and self._is_final(result):
+                if outcome.reads_bundled:
+                    self.journal.append_models(self.substitution)
                 self.journal.append(self.keys[i], outcome.fingerprint, result)
             elif self.journal and not result and not outcome.error:
                 outcome.result = self.journal.entries[self.keys[i]].result
@@ -640,8 +691,13 @@ class _Batch:
         if self.journal is None:
             return
         path = self.context.checkpoint
-        for version, doubt in self.outdated:
-            yield Note(f"points of spn {version} in {path} had to be solved again: {doubt}")
+        if self.substitution and self.substitution.used:
+            yield Note(self.substitution.describe())
+        for (version, doubt), results in self.outdated.items():
+            message = f"points of spn {version} in {path} had to be solved again: {doubt}"
+            if results:
+                message += f". The stored results were {list_first(results, MAX_SHOWN)}"
+            yield Note(message)
         if not (self.resumed or self.outdated):
             writers = {entry.writer for entry in self.journal.entries.values()} - {Writer.current()}
             for version in sorted({writer.version for writer in writers}):

@@ -23,6 +23,7 @@ from spn.core.note import Note, NoteKind
 from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, Row
 from spn.experiments.central_difference import differentiate_centrally
+from spn.experiments.journal import resumes_experiment
 from spn.experiments.paired import linear_combination
 from spn.experiments.runner import Context, Point, describe_unused, run
 from spn.io.loading import ModelSource
@@ -73,6 +74,7 @@ class _Factor:
     has_effect: bool = True  # False if the model ignores it, so that no point has to be solved
 
 
+@resumes_experiment
 def sensitivity(
     model: ModelSource,
     measures: str | Iterable[str] | None = None,

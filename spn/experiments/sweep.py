@@ -17,6 +17,7 @@ from spn.core.keywords import convert_mapping, list_names
 from spn.core.model import Model
 from spn.core.note import Note
 from spn.core.result_table import MODEL, ResultTable
+from spn.experiments.journal import resumes_experiment
 from spn.experiments.runner import Context, Point, describe_unused, extend_in_time, run
 from spn.experiments.uncertainty import MIN_REPLICATES, add_input_uncertainty
 from spn.io.loading import ModelSource, overridable_names
@@ -30,6 +31,7 @@ Models = ModelSource | Iterable[ModelSource] | Mapping[str, ModelSource]
 Grid = Mapping[str, Iterable[Setting]]
 
 
+@resumes_experiment
 def sweep(
     models: Models,
     grid: Grid | None = None,

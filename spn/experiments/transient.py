@@ -51,6 +51,7 @@ from spn.core.training import is_training
 from spn.experiments.running_averages import average_up_to, has_running_average
 from spn.io.loading import ModelSource, load_if_path
 from spn.lang.arithmetic import chain
+from spn.simulation.resuming import resumes_simulation
 from spn.solvers import CTMCSolver, Simulation, solve
 from spn.solvers.auto.methods import AUTO
 
@@ -60,6 +61,7 @@ MAX_POINTS = 2_000
 
 
 @budget.limited
+@resumes_simulation
 def transient(
     model: ModelSource,
     until: float,

@@ -12,6 +12,7 @@ from spn.core.errors import ModelError, make_error, suggest_closest
 from spn.core.immutable import immutable
 from spn.core.measure import Measure
 from spn.core.model import RECORDED_STEPS, Definition, Model, Override, TextDefinition
+from spn.core.source import Source
 from spn.core.training import STEP, is_training
 from spn.io.files import Files
 from spn.io.formats import Format
@@ -56,6 +57,11 @@ class ModelText(TextDefinition):
     def reads_data(self) -> bool:
         """Whether the model reads measured durations."""
         return bool(self.files.sample_sizes)
+
+    @property
+    def sources(self) -> list[Source]:
+        """The text and all its imports."""
+        return [self.file.source, *self.files.imported]
 
     def build(self) -> Model:
         """Build the net, its measures and its warnings, or raise ModelError."""

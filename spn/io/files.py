@@ -18,7 +18,14 @@ from spn.core.errors import DataError, ModelError, make_error
 from spn.core.expr.nodes import Exact
 from spn.core.files import track
 from spn.core.source import Source
-from spn.io.sources import find, normalise_path, read_bundled_import, read_source, suggest_file
+from spn.io.sources import (
+    find,
+    is_file,
+    normalise_path,
+    read_bundled_import,
+    read_source,
+    suggest_file,
+)
 from spn.lang.distributions import Fitted, Resolver
 from spn.lang.include import Reader
 from spn.lang.syntax.ast import Text
@@ -85,6 +92,11 @@ class Files(Resolver, Reader):
             self._imports[key] = self._read_import(file, importer)
         return self._imports[key]
 
+    @property
+    def imported(self) -> list[Source]:
+        """The files that have been imported, directly or not."""
+        return list(self._imports.values())
+
     def _read_import(self, file: str, importer: Source) -> Source:
         _check_importable(file)
         beside = self._folders.get(importer.name, self.base)
@@ -94,7 +106,7 @@ class Files(Resolver, Reader):
             return bundled
         track(beside / file, Path(file))
         for path in (beside / file, find(file)):
-            if path.is_file():
+            if is_file(path):
                 source = read_source(normalise_path(path))
                 self._folders[source.name] = path.parent
                 return source

@@ -25,6 +25,7 @@ from spn.core.files import (
 )
 from spn.core.source import Source
 from spn.io.formats import format_of
+from spn.io.stored_models import get_substitution, read_substitute
 lazy from spn.traces.files import ARCHIVES, GZIP
 
 MAX_FILE = 32 * 2**20  # bytes
@@ -33,7 +34,7 @@ STDIN = Path("/dev/stdin")  # the path that means standard input, on every syste
 
 def track_files() -> AbstractContextManager[dict[Path, FileVersion]]:
     """Record the files that models read in a block, including the bundled ones."""
-    read_bundled_import.cache_clear()  # In a checkout, the bundled models can be edited too.
+    _read_installed_import.cache_clear()  # In a checkout, the bundled models can be edited too.
     return record_reads()
 
 
@@ -44,7 +45,12 @@ def find(path: StrPath) -> Path:
         return file
     parts = file.parts[1:] if file.parts[:1] == ("models",) else file.parts
     shipped = resources.folder("models").joinpath(*parts)
-    return shipped if parts and ".." not in parts and shipped.is_file() else file
+    return shipped if parts and ".." not in parts and is_file(shipped) else file
+
+
+def is_file(path: Path) -> bool:
+    """Return whether a model file exists, if only in the checkpoint that is being continued."""
+    return path.is_file() or read_substitute(path) is not None
 
 
 def split_net_name(path: StrPath) -> tuple[Path, str]:
@@ -82,9 +88,15 @@ def read_source(path: Path) -> Source:
     return make_source(str(path), _decode(data, path))
 
 
-@cache
 def read_bundled_import(folder: Path, file: str) -> Source | None:
     """Read an import of a bundled model only once, since a prediction builds dozens of nets."""
+    if get_substitution() is None:
+        return _read_installed_import(folder, file)
+    return None
+
+
+@cache
+def _read_installed_import(folder: Path, file: str) -> Source | None:
     path = folder / file
     return read_source(normalise_path(path)) if path.is_file() else None
 
@@ -94,6 +106,8 @@ def read_bytes(path: Path) -> bytes:
     track(path)
     if path == STDIN:
         return _read_stdin(sys.stdin)
+    if (stored := read_substitute(path)) is not None:
+        return stored.encode()
     try:
         status = path.stat()
         if stat.S_ISDIR(status.st_mode):

@@ -1,7 +1,8 @@
 """Checkpoint files, from which a killed simulation can resume.
 
 A file has a format line, a line with the SHA-256 of the remainder, and a NumPy ``npz`` archive
-that includes a JSON header. It contains no pickles. Files are replaced atomically.
+that includes a JSON header. The header has the texts of the bundled models that the run has read.
+There are no pickles. Files are replaced atomically.
 
 Every later release must open these files, and use their work as :mod:`spn.simulation.record`
 describes. Add optional keys and arrays, and keep the format's number. The order of logs and the
@@ -13,7 +14,7 @@ import io
 import json
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from hashlib import sha256
 from pathlib import Path
 from typing import Any
@@ -23,11 +24,15 @@ from numpy.typing import NDArray
 
 from spn.core.errors import DataError, SpnError, make_error
 from spn.core.files import StrPath
+from spn.core.formatting import count
 from spn.core.grouping import index_items
 from spn.core.immutable import immutable
 from spn.core.model import Model
 from spn.core.outputs import replace_atomically
 from spn.core.provenance import digest
+from spn.core.result import Result
+from spn.io.resuming import list_bundled
+from spn.io.stored_models import StoredModels, get_substitution
 from spn.simulation.corrections import Writer, newer_file_error
 from spn.simulation.engines.snapshot import Snapshot
 from spn.simulation.record import BatchBoundary, FinalState, Handover, Record, Replication, RunLog
@@ -35,12 +40,17 @@ from spn.simulation.record import BatchBoundary, FinalState, Handover, Record, R
 NUMBER = 10  # of the format, which 0.4.0 was the first release to write
 FORMAT = b"spn checkpoint %d\n" % NUMBER
 
+LATER_KEYS = ("revision", "models", "parameters", "results")  # 0.7.0 would crash on them in "of".
+
 Arrays = Mapping[str, NDArray[Any]]
 
 
 @immutable(kw_only=True)
 class Identity:
-    """The simulation that a checkpoint belongs to, and the software that ran it."""
+    """The simulation that a checkpoint belongs to, and the software that ran it.
+
+    ``parameters`` and ``results`` are formatted for messages. Up to 0.8.0, files had neither.
+    """
 
     version: str
     revision: int | None = None  # see spn.simulation.corrections
@@ -49,6 +59,9 @@ class Identity:
     digest: str
     seed: int
     options: Mapping[str, Any]
+    models: StoredModels
+    parameters: Mapping[str, str] = field(default_factory=dict)
+    results: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def writer(self) -> Writer:
@@ -57,8 +70,13 @@ class Identity:
 
 
 def _identify(model: Model, seed: int, options: Mapping[str, Any]) -> Identity:
+    writer = Writer.current()
+    substitution = get_substitution()
+    version = substitution.stored.version if substitution and substitution.used else writer.version
     return Identity(
-        **asdict(Writer.current()),
+        **asdict(writer),
+        models=StoredModels(version, list_bundled(model)),
+        parameters={p.name: p.format_value(model.unitless) for p in model.parameters},
         numpy=np.__version__,
         model=model.name or model.net.name,
         digest=digest(model),
@@ -89,9 +107,15 @@ class Checkpoint:
         except OSError as error:
             self.failed = error.strerror or str(error)
 
+    def remember(self, result: Result) -> None:
+        """Keep the estimates, which can be shown even if the run cannot be continued."""
+        self.of = replace(self.of, results={name: str(x) for name, x in result.measures.items()})
+
     def notes(self, *, done: bool) -> list[str]:
         """Return the notes for the result: an upgrade, and a write error or how to resume."""
         notes = []
+        if (substitution := get_substitution()) and substitution.used:
+            notes.append(substitution.describe())
         if self.upgraded_from:
             notes.append(
                 f"resumed from {self.path}, which was written with {self.upgraded_from}; any "
@@ -127,8 +151,11 @@ def open_checkpoint(
             raise access_error(checkpoint.path, "written", checkpoint.failed)
     else:
         stored, checkpoint.record = _decode(checkpoint.path, content)
-        _check_identity(checkpoint.path, stored, of)
-        stored.writer.check_meaning(model, path, has_horizon=bool(options.get("horizon")))
+        held = _describe_work(stored, checkpoint.record)
+        as_written = replace(of, digest=digest(stored.writer.view(model)))
+        _check_identity(checkpoint.path, stored, as_written, held)
+        stored.writer.check_meaning(model, path, held, has_horizon=bool(options.get("horizon")))
+        checkpoint.of = replace(of, results=stored.results)
         if (stored.writer, stored.numpy) != (of.writer, of.numpy):
             checkpoint.upgraded_from = f"spn {stored.version} and NumPy {stored.numpy}"
             checkpoint.record.inherit()
@@ -140,6 +167,14 @@ def read_seed(path: StrPath) -> int | None:
     """Return the seed stored in a checkpoint, or None if the file does not exist."""
     content = _read(Path(path))
     return None if content is None else _decode(Path(path), content)[0].seed
+
+
+def read_models(path: StrPath) -> StoredModels | None:
+    """Return the bundled models of a checkpoint, or None if the file is something else."""
+    try:
+        return _decode(Path(path), Path(path).read_bytes())[0].models
+    except OSError, DataError:  # The analysis reports this.
+        return None
 
 
 # --- files ----------------------------------------------------------------------------------------
@@ -162,29 +197,59 @@ def access_error(path: Path, done: str, why: str) -> SpnError:
     )
 
 
-def _check_identity(path: Path, stored: Identity, current: Identity) -> None:
+def _describe_work(stored: Identity, record: Record) -> str:
+    """Say what a checkpoint holds."""
+    firings = sum(
+        max((p.firings for p in t.points.values()), default=0) for t in record.tracks.values()
+    )
+    firings += sum(x.firings for done in record.sections.values() for x in done.values())
+    results = ", ".join(f"{name} = {value}" for name, value in stored.results.items())
+    work = f"it holds {count(firings, 'firing')} of {stored.model}"
+    return f"{work}; the last results were {results}" if results else work
+
+
+def _check_identity(path: Path, stored: Identity, current: Identity, held: str) -> None:
     """Raise DataError, listing the differences, if the checkpoint is of another simulation."""
-    pairs = [
-        ("seed", stored.seed, current.seed),
-        *(
-            (name, stored.options.get(name), current.options.get(name))
-            for name in {**stored.options, **current.options}
-        ),
-    ]
-    differences = [f"its {name} is {a}, not {b}" for name, a, b in pairs if a != b]
+    differences = _list_differences(
+        {"seed": stored.seed, **stored.options}, {"seed": current.seed, **current.options}
+    )
+    remedy = "use the original options"
     if stored.digest != current.digest:
-        other = stored.model if stored.model != current.model else f"another {current.model}"
-        differences.insert(0, f"its model is {other}: the net, parameters or measures have changed")
+        cause, remedy = _explain_other_model(stored, current)
+        differences.insert(0, cause)
     if differences:
-        if stored.version != current.version:
-            differences.append(f"it was written by spn {stored.version}")
-        help = "use the original options, choose another file, or delete this one to start again"
         raise make_error(
             DataError,
             "E0720",
             f"the checkpoint {path} belongs to another run: {'; '.join(differences)}",
-            help=help,
+            notes=[held],
+            help=f"to continue it, {remedy}; to start again, name another checkpoint",
         )
+
+
+def _list_differences(stored: Mapping[str, Any], current: Mapping[str, Any]) -> list[str]:
+    pairs = ((name, stored.get(name), current.get(name)) for name in {**stored, **current})
+    return [f"its {name} is {a}, not {b}" for name, a, b in pairs if a != b]
+
+
+def _explain_other_model(stored: Identity, current: Identity) -> tuple[str, str]:
+    """Return why the model is not the stored one, and how to get that back."""
+    if stored.model != current.model:
+        return f"its model is {stored.model}, not {current.model}", "use that model"
+    # These files were read under a relative path, or else the stored texts would have been used.
+    changed = stored.models.select_changed().items()
+    if edited := [n for n, text in changed if current.models.texts.get(n, text) != text]:
+        remedy = "name the bundled model without the folder of the installation, as in sgd/ring.spn"
+        return stored.models.describe_change(edited), remedy
+    shared = {n: x for n, x in current.parameters.items() if n in stored.parameters}
+    if values := _list_differences({n: stored.parameters[n] for n in shared}, shared):
+        return "; ".join(values), "use the original parameters"
+    cause = f"the net, parameters or measures of {current.model} have changed"
+    remedy = "use the original files and parameters"
+    if stored.writer != current.writer:
+        cause += f" since spn {stored.version} wrote it"
+        remedy += f", or spn {stored.version} if you have changed none"
+    return cause, remedy
 
 
 def _decode(path: Path, content: bytes) -> tuple[Identity, Record]:
@@ -208,13 +273,18 @@ def _decode(path: Path, content: bytes) -> tuple[Identity, Record]:
     with np.load(io.BytesIO(payload), allow_pickle=False) as arrays:
         data = {name: arrays[name] for name in arrays.files}
     head = json.loads(data.pop("head").tobytes())
-    return Identity(**head["of"], revision=head.get("revision")), _decode_record(head, data)
+    identity = head["of"] | {key: head[key] for key in LATER_KEYS if key in head}
+    if "models" in head:
+        identity["models"] = StoredModels(**head["models"])
+    else:
+        identity["models"] = StoredModels.of_release(identity["version"])
+    return Identity(**identity), _decode_record(head, data)
 
 
 def _encode(of: Identity, record: Record) -> bytes:
     head, arrays = _encode_record(record)
     identity = asdict(of)
-    head["revision"] = identity.pop("revision")  # 0.7.0 would crash on a further key in "of".
+    head |= {key: identity.pop(key) for key in LATER_KEYS}
     text = json.dumps({"of": identity, **head}).encode()
     out = io.BytesIO()
     named: dict[str, Any] = {"head": np.frombuffer(text, dtype=np.uint8), **arrays}

@@ -7,6 +7,7 @@ test may err on the side of caution. Never remove or reorder an entry.
 
 import math
 from collections.abc import Callable
+from dataclasses import replace
 
 from spn.core.distributions.base import Distribution
 from spn.core.errors import DataError, SpnError, make_error
@@ -22,7 +23,7 @@ from spn.core.measure import (
     follows_gradients,
     list_atoms,
 )
-from spn.core.model import Model
+from spn.core.model import Model, get_folded
 from spn.core.net.interruptions import find_interruptible
 from spn.core.net.model import INPUT, find_arc_places, timed_transitions
 from spn.core.result import Result
@@ -161,8 +162,24 @@ class Writer:
         """Interpret stored values. Up to 0.7.0, files had no revision."""
         return cls(version, (2 if version == "0.7.0" else 0) if revision is None else revision)
 
-    def check_meaning(self, model: Model, path: StrPath, *, has_horizon: bool = False) -> None:
-        """Raise DataError if the model meant something else to this writer of a file."""
+    def view(self, model: Model) -> Model:
+        """Return the model as this writer knew it. 0.7.0 had no `keeps` and `discards`.
+
+        They change only the measures that follow gradients.
+        """
+        if self.revision >= ROLES_REVISION or any(map(follows_gradients, model.measures)):
+            return model
+        model = get_folded(model) or model
+        transitions = tuple(
+            replace(t, arcs=tuple(replace(arc, fate=None) for arc in t.arcs))
+            for t in model.net.transitions
+        )
+        return replace(model, net=replace(model.net, transitions=transitions))
+
+    def check_meaning(
+        self, model: Model, path: StrPath, *notes: str, has_horizon: bool = False
+    ) -> None:
+        """Raise DataError, with some notes, if the model meant something else to this writer."""
         if self.revision > len(CORRECTIONS):
             raise newer_file_error(path, f"by spn {self.version}")
         for correction in CORRECTIONS[self.revision :]:
@@ -176,6 +193,7 @@ class Writer:
                     "E0723",
                     f"the checkpoint {path} was written by spn {self.version}, and the meaning of "
                     f"{model.name or 'this model'} has changed since: {correction.description}",
+                    notes=notes,
                     help="the file is left as it is; name another one to start again",
                 )
 

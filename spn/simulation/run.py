@@ -50,6 +50,7 @@ from spn.simulation.estimators.transient import (
 )
 from spn.simulation.executors import make_backend
 from spn.simulation.options import SimulationOptions, check_engine, check_options, check_types
+from spn.simulation.resuming import resumes_simulation
 from spn.simulation.streams import EngineChoice, Simulator, fresh_seed
 from spn.statespace.growth import apply_growth
 from spn.structural.cyclic_counters import wrap_cyclic_counters
@@ -67,6 +68,7 @@ lazy from spn.structural.replicas.counts import NotFoldableError
 lazy from spn.structural.replicas.tokens import average_over_replicas, is_marked_graph
 
 
+@resumes_simulation
 @strict_keywords
 def simulate(  # noqa: PLR0913 (one keyword for each option)
     model: ModelSource,
@@ -261,6 +263,8 @@ def _run(
             result = _estimate_each_kind(
                 _prepare(model, options), estimate, make_control, execution
             )
+        if store is not None:
+            store.remember(result)
     finally:
         if store is not None:
             store.record.write()

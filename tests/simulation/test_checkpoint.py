@@ -264,8 +264,8 @@ def expect_error(model: Model, path: Path, **options: Any) -> str:
 def test_checkpoint_of_another_run_is_rejected(saved_checkpoint: Path) -> None:
     requested: dict[str, Any] = {"seed": 1, "precision": 0.2}
     other = spn.parse(SMALL.replace("1/s", "2/s") + "measure m = E(#a)")
-    assert "its model is" in expect_error(other, saved_checkpoint, **requested)
-    assert "its model is" in expect_error(
+    assert "measures of text have changed" in expect_error(other, saved_checkpoint, **requested)
+    assert "have changed" in expect_error(
         spn.parse(SMALL + "measure m = E(#b)"), saved_checkpoint, **requested
     )
     assert "E0720" in expect_error(

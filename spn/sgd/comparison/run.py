@@ -18,6 +18,7 @@ from spn.core.result_table import MODEL, REQUIREMENTS, Coordinates, ResultTable,
 from spn.core.table import Column, Table
 from spn.core.training import is_mechanism
 from spn.experiments.compare import first_models, run_comparison
+from spn.experiments.journal import resumes_experiment
 from spn.experiments.runner import Point, mark_out_of_time
 from spn.experiments.sweep import Grid, Models
 from spn.lang.overrides import Params
@@ -32,6 +33,7 @@ MAX_ALTERNATIVES = 8  # with more than this, only the last one of each model is 
 WORK = 30_000_000  # for the theorems and the bounds
 
 
+@resumes_experiment
 def compare(
     models: Models,
     grid: Grid | None = None,

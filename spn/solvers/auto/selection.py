@@ -57,6 +57,7 @@ from spn.lang.evaluate import MAX_STATEMENTS
 from spn.proofs.constant_measures import reduce_to_tokens, substitute_constant_averages
 from spn.routes.jobs.delays import UNDEFINED_DELAY, expand_mean_delays
 from spn.routes.open_questions import require_measures, separate_stopped
+from spn.simulation.resuming import resumes_simulation
 from spn.solvers import joint, simulation
 from spn.solvers.auto import components, counters, lumped, preview, truncation
 from spn.solvers.auto.methods import AUTO, METHODS, load_method
@@ -112,6 +113,7 @@ Options = Mapping[str, Any]
 Outcome = Result | Sequence[Diagnostic]  # a result, or the reasons why there is none
 
 
+@resumes_simulation
 def solve(
     model: ModelSource,
     method: str | Solver = AUTO,
