@@ -16,7 +16,7 @@ from cython import (
 )
 from cython.cimports.libc.stdint import int64_t
 from cython.cimports.libc.string import memset
-from cython.cimports.spn.kernels.common import Index, Status
+from cython.cimports.spn.kernels.common import MAX_CLOCKS, Index, Status
 from cython.cimports.spn.kernels.state import Clock, Clocks, Event, Heap, Simulation
 
 from spn.kernels.event_queue import heap_discard, heap_set, precedes
@@ -46,14 +46,16 @@ def clocks_of(sim: pointer[Simulation], t: Index) -> Clocks:
 def reserve_clocks(sim: pointer[Simulation], t: Index, count: int64_t) -> bint:
     """Move a transition's clocks to a larger region at the end of the pool."""
     state = sim.transitions + t
-    if count > sim.max_clocks:
+    # Clocks of other transitions may be about to stop, but at most MAX_CLOCKS of them.
+    others: int64_t = sim.state.n_clocks - count_running(sim, t)
+    if count > sim.max_clocks or count + others > 2 * MAX_CLOCKS:
         sim.status = Status.TOO_MANY_CLOCKS
         sim.culprit = t
         sim.requested_clocks = count
         return False
     offset = sim.pool.size
     used = state.capacity
-    capacity: Index = max(count, 2 * used)
+    capacity: Index = max(count, min(2 * used, sim.max_clocks))
     size: Index = 2 * capacity * (sizeof(Clock) + sizeof(Event) + sizeof(cython.int))
     if not resize_buffer(address(sim.pool), offset + size):
         sim.status = Status.OUT_OF_MEMORY
@@ -76,6 +78,19 @@ def reserve_clocks(sim: pointer[Simulation], t: Index, count: int64_t) -> bint:
 
 
 @cfunc
+@nogil
+@exceptval(check=False)
+def report_clocks(sim: pointer[Simulation]) -> void:
+    """Stop because too many clocks run, and blame the transition that has most."""
+    sim.status = Status.TOO_MANY_CLOCKS
+    sim.requested_clocks = 0
+    for t in range(sim.net.size.transitions):
+        if count_running(sim, t) > sim.requested_clocks:
+            sim.culprit = t
+            sim.requested_clocks = count_running(sim, t)
+
+
+@cfunc
 @inline
 @nogil
 @exceptval(check=False)
@@ -92,6 +107,7 @@ def insert_clock(sim: pointer[Simulation], t: Index, clock: Clock) -> void:
     """Add a running clock to the heaps of ``t``. The caller ensures capacity."""
     clocks = clocks_of(sim, t)
     slot = count_running(sim, t)
+    sim.state.n_clocks += 1
     clocks.running[slot] = clock
     heap_set(clocks.delayed if clock.delayed else clocks.working, slot, clock.due)
     sim.transitions[t].changed = True
@@ -106,6 +122,7 @@ def remove_clock(sim: pointer[Simulation], t: Index, slot: Index) -> void:
     clocks = clocks_of(sim, t)
     heap_discard(clocks.delayed if clocks.running[slot].delayed else clocks.working, slot)
     last = count_running(sim, t)
+    sim.state.n_clocks -= 1
     if clocks.running[slot].token:
         token_clock(sim, t, clocks.running[last].token).slot = slot + 1
         token_clock(sim, t, clocks.running[slot].token).slot = 0

@@ -64,3 +64,7 @@ cpdef enum Status:
     ARCS_FULL
     SUCCESSORS_FULL
     FIELD_OVERFLOW
+
+cdef enum:  # see spn.simulation.engines.limits
+    MAX_CLOCKS = 1000000
+    MAX_JOBS = 10000000

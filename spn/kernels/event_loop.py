@@ -20,11 +20,12 @@ from cython import (
 )
 from cython.cimports.libc.math import INFINITY, fabs
 from cython.cimports.libc.stdint import int64_t
-from cython.cimports.spn.kernels.common import TIME_SLICE, Index, Status, wall_time
+from cython.cimports.spn.kernels.common import MAX_CLOCKS, TIME_SLICE, Index, Status, wall_time
 from cython.cimports.spn.kernels.state import Firing, Simulation
 from cython.cimports.spn.kernels.tables import RewardType
 
 from spn.kernels.clock_owners import interrupt_clocks, update_timed
+from spn.kernels.clock_pool import report_clocks
 from spn.kernels.clocks import expire_clock, next_expired, restore_ties
 from spn.kernels.controls import record_firing, record_hazards
 from spn.kernels.direct_method import choose_by_rate, draw_next_time, update_rate
@@ -259,6 +260,8 @@ def update_tangible(
             update_timers(sim)
         if sim.state.n_stale_components > 0 and sim.status == Status.RUNNING:
             update_group_rates(sim)
+        if sim.state.n_clocks > MAX_CLOCKS and sim.status == Status.RUNNING:
+            report_clocks(sim)
     bounded: bint = sim.has_bounds and sim.state.started and sim.status == Status.RUNNING
     if bounded and not sim.low <= importance(sim) < sim.high:
         sim.status = Status.CROSSED

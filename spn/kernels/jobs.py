@@ -31,7 +31,7 @@ from cython import (
 from cython.cimports.libc.stdint import int64_t
 from cython.cimports.libc.stdlib import free
 from cython.cimports.libc.string import memmove, memset
-from cython.cimports.spn.kernels.common import Index
+from cython.cimports.spn.kernels.common import MAX_JOBS, Index
 from cython.cimports.spn.kernels.state import (
     Buffer,
     Departure,
@@ -72,7 +72,9 @@ def get_tokens(queue: pointer[JobQueue]) -> pointer[JobToken]:
 @inline
 @exceptval(-1, check=False)
 def append_token(queue: pointer[JobQueue], job: Index, entered: int64_t) -> Index:
-    """Add a token at the end of a queue."""
+    """Add a token at the end of a queue, or raise OverflowError if it is full."""
+    if queue.size >= MAX_JOBS:
+        raise OverflowError
     end: Index = (queue.first + queue.size + 1) * sizeof(JobToken)
     if end > queue.buffer.capacity:
         if queue.first > queue.size:

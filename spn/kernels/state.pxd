@@ -169,6 +169,7 @@ cdef struct Progress:
     int spent  # 1 + the transition whose expired event is still queued, or 0
     int n_events, n_enabled_sets, n_undefined, n_stale_timed, n_stale_averages, n_stale_components
     int n_heads, n_stale_timers
+    int n_clocks  # that run in the pool
 
 cdef struct Buffer:
     char* data

@@ -12,7 +12,12 @@ from spn.core.compiled import CompiledNet
 from spn.core.distributions.random import Words, seeds_of
 from spn.core.net.model import Marking
 from spn.kernels import Status
-from spn.simulation.engines.memory import max_clocks, too_many_clocks_error, too_many_tokens_error
+from spn.simulation.engines.limits import (
+    MAX_CLOCKS,
+    out_of_memory_error,
+    too_many_clocks_error,
+    too_many_tokens_error,
+)
 from spn.simulation.engines.protocol import DEPARTURE, Counter, StopReason, zero_time_limit
 from spn.simulation.engines.snapshot import Snapshot, kind
 from spn.simulation.engines.stamps import GradientObserver, StampRewards
@@ -56,7 +61,7 @@ class CompiledTrajectory:
     ) -> None:
         self.compiled = compiled
         self.check = check
-        self.kernel = kernels.Trajectory(compiled.tables, clock_rates, max_clocks())
+        self.kernel = kernels.Trajectory(compiled.tables, clock_rates, MAX_CLOCKS)
         self._limit = min(zero_time_limit(compiled.net, compiled.tokens), MAX_FIRINGS)
         self.kernel.limit_firings_at_instant(self._limit)
         self.reseed(rng)
@@ -148,7 +153,7 @@ class CompiledTrajectory:
         net = self.compiled.net
         (culprit, clocks) = self.kernel.failure()
         if status == Status.OUT_OF_MEMORY:
-            raise MemoryError("the state of the simulation does not fit into memory")
+            raise out_of_memory_error()
         if status == Status.TOO_MANY_CLOCKS:
             raise too_many_clocks_error(net.transitions[culprit], clocks)
         if status == Status.TOO_MANY_TOKENS:

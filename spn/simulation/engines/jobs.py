@@ -16,6 +16,7 @@ from spn.kernels import Pick
 from spn.routes.jobs.order import explain_mixed_jobs, explain_repeated_job, is_undisturbed
 from spn.routes.jobs.route import JobRoute, StayRoute
 from spn.simulation.engines.compiled import CompiledTrajectory
+from spn.simulation.engines.limits import out_of_memory_error, too_many_jobs_error
 from spn.simulation.engines.protocol import Engine
 
 
@@ -76,9 +77,12 @@ class JobTracker:
         if isinstance(engine, CompiledTrajectory):  # The reference engine ranks all clocks.
             engine.kernel.rank_clocks(self._ranked)
         places = {place: name in self._tracked for name, place in self._places.items()}
-        self._kernel = kernels.JobObserver(
-            self._compiled.tables, engine.marking, places, self._rules, seeds_of(self._rng)
-        )
+        try:
+            self._kernel = kernels.JobObserver(
+                self._compiled.tables, engine.marking, places, self._rules, seeds_of(self._rng)
+            )
+        except OverflowError:
+            raise too_many_jobs_error() from None
 
     def set_measuring(self, is_measuring: bool) -> None:
         """Say whether the jobs that start in the next records are measured."""
@@ -160,6 +164,10 @@ class JobTracker:
             raise explain_mixed_jobs(self._route, join) from None
         except kernels.RepeatedJobError:
             raise explain_repeated_job(self._route) from None
+        except OverflowError:
+            raise too_many_jobs_error() from None
+        except MemoryError:
+            raise out_of_memory_error() from None
         return np.frombuffer(self._kernel.take_delays())
 
     def count_jobs(self) -> tuple[int, int]:

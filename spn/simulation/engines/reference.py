@@ -55,8 +55,8 @@ from spn.simulation.engines.instants import (
     keep_resolvable,
     snap,
 )
+from spn.simulation.engines.limits import MAX_CLOCKS, too_many_clocks_error, too_many_tokens_error
 from spn.simulation.engines.lines import Line, Ticket
-from spn.simulation.engines.memory import max_clocks, too_many_clocks_error, too_many_tokens_error
 from spn.simulation.engines.protocol import DEPARTURE, Counter, StopReason, zero_time_limit
 from spn.simulation.engines.rewards import RewardAccumulator
 from spn.simulation.engines.snapshot import Snapshot, kind, set_source, source_state
@@ -524,7 +524,7 @@ class Trajectory:
         """Remove or add individual tokens until there are as many as the marking says."""
         for tokens in self.token_lists:
             count = self.marking[tokens.place]
-            if count > max_clocks():
+            if count > MAX_CLOCKS:
                 raise too_many_tokens_error(self.compiled.net.places[tokens.place], count)
             staying = count if tokens.keeps_clocks else count - produced.get(tokens.place, 0)
             n_leaving = len(tokens.present) - staying
@@ -559,16 +559,22 @@ class Trajectory:
         inputs = find_fifo_inputs(self.rules.net)
         return sorted(kept, key=lambda choice: self.rules.net.transitions[choice[0]].name in inputs)
 
+    def _check_clocks(self, needed: dict[int, int]) -> None:
+        """Raise AnalysisError if too many clocks would run."""
+        counts = {t: len(s.running) if s.line else needed[t] for t, s in self.stations.items()}
+        if sum(counts.values()) > MAX_CLOCKS:
+            most = max(counts, key=counts.__getitem__)
+            raise too_many_clocks_error(self.stations[most].transition, counts[most])
+
     def _align(self, reset: set[int]) -> None:
         """Reset, stop and start clocks to match a new tangible marking."""
         needed = self._required_clocks()
+        self._check_clocks(needed)
         for t, s in self.stations.items():
             if s.line is not None:
                 continue
             if t in reset:
                 self._forget(s)
-            if needed[t] > max_clocks():
-                raise too_many_clocks_error(s.transition, needed[t])
             if s.token_list is not None:
                 self._align_with_tokens(s, self.token_lists[s.token_list], needed[t])
             self._limit_clocks(s, needed[t])

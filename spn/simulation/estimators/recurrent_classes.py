@@ -14,6 +14,7 @@ from collections.abc import Iterator, Mapping
 import numpy as np
 
 from spn.core.compiled.clocks import is_positive_constant
+from spn.core.compiled.dependency import MAX_TOKENS
 from spn.core.errors import SpnError
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import constant
@@ -178,7 +179,7 @@ def _explore(rules: Rules) -> dict[Marking, tuple[Marking, ...]] | None:
         marking = waiting.pop()
         if marking in successors:
             continue
-        if len(seen) > max_markings:
+        if len(seen) > max_markings or max(marking, default=0) > MAX_TOKENS:
             return None
         successors[marking] = tuple(dict.fromkeys(_successors(rules, marking)))
         seen.update(successors[marking])

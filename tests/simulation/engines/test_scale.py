@@ -66,20 +66,21 @@ def test_an_endless_run_returns_to_python(transition: str) -> None:
 @pytest.mark.skipif(
     sys.platform != "linux" or "ASAN_OPTIONS" in os.environ, reason="needs RLIMIT_AS"
 )
-def test_failed_allocation_raises_memory_error() -> None:
+def test_failed_allocation_is_explained() -> None:
     script = """
 import resource, numpy, spn
 from spn.core.compiled import compile_net
 from spn.simulation.engines import compiled
-compiled.max_clocks = lambda: 10**9
-net = spn.parse("place p = 1000000000 timed t : p -> p ~ det(1 s) servers inf").net
-resource.setrlimit(resource.RLIMIT_AS, (2**35, 2**35))
-compiled.CompiledTrajectory(compile_net(net), numpy.random.default_rng(1)).run(1, 1.0)
+net = spn.parse("place p = 1000000 timed t : p -> p ~ det(1 s) servers inf").net
+run = compiled.CompiledTrajectory(compile_net(net), numpy.random.default_rng(1))
+limit = int(open("/proc/self/statm").read().split()[0]) * resource.getpagesize() + 2**25
+resource.setrlimit(resource.RLIMIT_AS, (limit, limit))
+run.run(1, 1.0)
 """
     run = subprocess.run(
         [sys.executable, "-c", script], capture_output=True, text=True, check=False
     )
-    assert "MemoryError: the state of the simulation" in run.stderr
+    assert "error[E0707]: the state of the simulation" in run.stderr
 
 
 def test_many_short_replications() -> None:
