@@ -10,7 +10,7 @@ from spn.core.arrays import Floats
 from spn.core.distributions.base import ZERO, Distribution
 from spn.core.distributions.factory import build_distribution
 from spn.core.distributions.families import FAMILIES, Deterministic, Mixture, Scaled, Shifted
-from spn.core.distributions.family import Argument, Family, Parameter, Shape
+from spn.core.distributions.family import Argument, Family, Parameter, Shape, check_magnitude
 from spn.core.distributions.joint import Column, SharedDraw, columns_of, map_columns
 from spn.core.distributions.joint import joint as joint_distributions
 from spn.core.distributions.normal import TruncatedNormal
@@ -242,7 +242,7 @@ class Distributions:
                 return self._try_build(node, lambda: Mixture(parts=parts))
             case "shift":
                 distribution = self.build(arguments[0].value, what)
-                by = self._number(arguments[1].value, "the shift")
+                by = self._magnitude(arguments[1].value, "the shift")
                 return self._try_build(
                     node, lambda: Shifted(distribution=distribution, by=by) if by else distribution
                 )
@@ -282,7 +282,7 @@ class Distributions:
 
     def _scale(self, node: ast.Call, what: str) -> Distribution:
         distribution = self.build(node.arguments[0].value, what)
-        by = self._number(node.arguments[1].value, "the factor")
+        by = self._magnitude(node.arguments[1].value, "the factor")
         if by == 1:
             return distribution
         # Scaling by 0 gives the constant 0, as in an all-reduce with one worker.
@@ -341,6 +341,11 @@ class Distributions:
 
     def _number(self, node: ast.Expr, what: str) -> Exact:
         return self.evaluator.number(node, self.frame, what)
+
+    def _magnitude(self, node: ast.Expr, what: str) -> Exact:
+        value = self._number(node, what)
+        self._try_build(node, lambda: check_magnitude(what, value))
+        return value
 
     def _try_build[T](self, node: ast.Expr, build: Callable[[], T]) -> T:
         try:

@@ -21,7 +21,13 @@ from spn.core.distributions.families import (
     Shifted,
     Uniform,
 )
-from spn.core.distributions.family import Role, assign, format_argument, not_negative
+from spn.core.distributions.family import (
+    Role,
+    assign,
+    check_magnitude,
+    format_argument,
+    not_negative,
+)
 from spn.core.distributions.histogram import LEAST_PROBABILITY, decompose
 from spn.core.distributions.joint import columns_of
 from spn.core.distributions.leaves import Leaf, leaves
@@ -117,8 +123,11 @@ class Capped(Mixture):
 
 @lru_cache(maxsize=64)
 def cap_distribution(distribution: Distribution, cap: Exact) -> Distribution:
-    """Return the distribution of ``min(X, cap)``. Raise ValueError for a negative cap."""
+    """Return the distribution of ``min(X, cap)``. Raise ValueError for an invalid cap."""
     not_negative("the cap", cap)
+    check_magnitude(
+        "the cap", cap
+    )  # Even the least probability of a larger one would change the mean.
     if columns_of(distribution):
         raise ValueError("a joint or shared draw would lose its correlation")
     parts = tuple(

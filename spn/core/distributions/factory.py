@@ -12,15 +12,13 @@ from spn.core.distributions.base import Distribution, to_floats, unwrap_fit
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.families import FAMILIES
 from spn.core.distributions.family import (
-    SUPPORTED_RANGE,
     Argument,
     Arguments,
     Family,
     Form,
     Role,
     Shape,
-    finite,
-    is_extreme,
+    check_magnitude,
     not_negative,
     scalar,
 )
@@ -95,17 +93,9 @@ def build_distribution(family: Family, parameters: Arguments) -> Distribution:
     form = family.form(tuple(parameters))
     for p in form.parameters:
         if p.name in parameters and (p.role is not Role.NUMBER or p.shape is Shape.SCALAR):
-            _check_magnitude(p.name, parameters[p.name])
+            check_magnitude(p.name, parameters[p.name])
     value = _constant_limit(form, parameters)
     return form.build(parameters) if value is None else Deterministic(value=value)
-
-
-def _check_magnitude(name: str, value: Argument) -> None:
-    if isinstance(value, tuple):
-        for item in value:
-            _check_magnitude(name, item)
-    elif is_extreme(value):
-        raise ValueError(f"{name} must be {SUPPORTED_RANGE}, got {finite(name, value):g}")
 
 
 def _constant_limit(form: Form, arguments: Arguments) -> Exact | None:

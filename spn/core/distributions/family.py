@@ -104,6 +104,15 @@ def is_extreme(value: Exact) -> bool:
     return 0 < size < 0.999 / MAX_MAGNITUDE or 1.001 * MAX_MAGNITUDE < size < math.inf
 
 
+def check_magnitude(name: str, value: Argument) -> None:
+    """Raise ValueError if a number, or any in a list, is outside the supported range."""
+    if isinstance(value, tuple):
+        for item in value:
+            check_magnitude(name, item)
+    elif is_extreme(value):
+        raise ValueError(f"{name} must be {SUPPORTED_RANGE}, got {finite(name, value):g}")
+
+
 def scalar(arguments: Arguments, name: str) -> Exact:
     """Return the named argument, or raise ValueError if it is a list."""
     value = arguments[name]

@@ -43,10 +43,9 @@ class Mixture(Distribution):
         mean = self.mean()
         if not math.isfinite(mean):
             return math.inf
-        return math.fsum(
-            p * (distribution.variance() + (distribution.mean() - mean) ** 2)
-            for p, distribution in self.parts
-        )
+        # A product overflows to infinity, whereas a power would raise an error.
+        gaps = ((p, part.variance(), part.mean() - mean) for p, part in self.parts)
+        return math.fsum(p * (variance + gap * gap) for p, variance, gap in gaps)
 
     def cdf(self, x: Floats | float) -> Floats:
         return np.asarray(
