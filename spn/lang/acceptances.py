@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from spn.core.errors import Diagnostic, Severity
 from spn.core.grouping import group_pairs
 from spn.core.net.model import ACCEPTABLE, Acceptance
+from spn.core.net.names import list_statements
 from spn.core.source import Source
 from spn.lang.evaluate import Frame
 from spn.lang.names import Names
@@ -46,6 +47,10 @@ def resolve_acceptances(
             except EvaluationError:
                 names.report.has_skipped = True
             else:
+                if (
+                    "@" not in target.text
+                ):  # In a flat file, the name of a statement gives its arms.
+                    nodes = list_statements(nodes)
                 yield Acceptance(code=statement.code.text, nodes=tuple(nodes), span=target.span)
 
 

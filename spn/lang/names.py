@@ -137,7 +137,9 @@ class Names:
         prefix = frame.prefix
         if kind is DIST and not frame.scope.home_of(name.head):
             prefix = ""
-        if name.path:
+        if flat := frame.scope.match_flat(kind, name):
+            found = [prefix + text for text in flat]
+        elif name.path:
             found = [prefix]
             for step in name.path[:-1]:
                 found = [f"{x}." for x in self._follow(INSTANCE, found, step, name.span, frame)]

@@ -12,7 +12,9 @@ from enum import StrEnum
 from spn.core.errors import Diagnostic, closest_match
 from spn.core.expr.dimensions import Dimension
 from spn.core.expr.units import TIME_WORDS, UNITS
+from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
+from spn.core.net.names import get_array, get_statement, list_indices
 from spn.core.source import Span
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import quoted
@@ -180,6 +182,7 @@ class Scope:
     in_constant: bool = False  # whether it is evaluated with the parameters, before all others
     orders: dict[int, int] = field(default_factory=dict)  # id of a top-level statement -> number
     order: int = -1  # number of the top-level statement being read
+    _flat: dict[tuple[Kind, str], list[str]] | None = None  # quoted names, by their array
 
     def enter(self, statement: ast.Statement) -> None:
         """Make a statement the one being read."""
@@ -217,6 +220,9 @@ class Scope:
         if self.within and self._is_outside(kind, name):
             _report_outside(kind, name, self.within, report)
             return None
+        if (flat := self.match_flat(kind, name)) and (stars or len(flat) == 1):
+            self.used.update((kind, text) for text in flat)
+            return self.space(kind)[flat[0]]
         if name.path:
             return _find_path(kind, name, self, report, stars)
         symbol = self.space(kind).get(name.text)
@@ -225,6 +231,33 @@ class Scope:
             return None
         self.used.add((kind, name.text))
         return symbol if _has_rank(symbol, 0, name.text, name.span, report, stars) else None
+
+    def match_flat(self, kind: Kind, name: ast.Name) -> list[str]:
+        """Return the nodes of a flat file that a name means as it did before the export.
+
+        There, ``received[*]`` matches the quoted name `received[1]`, and ``quit`` the arm `quit@menu`.
+        """
+        if self._flat is None:
+            nodes = ((k, text) for k in (Kind.PLACE, Kind.TRANSITION) for text in self.space(k))
+            self._flat = group_pairs(((k, get_array(x)), x) for k, x in nodes if get_array(x) != x)
+        if not self._flat:
+            return []
+        if not (steps := name.path):
+            arms = (
+                ()
+                if name.text in self.space(kind)
+                else self._flat.get((kind, get_array(name.text)), ())
+            )
+            return [text for text in arms if get_statement(text) == name.text]
+        if steps[0].text in (self.instances if steps[1:] else self.space(kind)):
+            return []
+        indices = [index for step in steps for index in step.indices]
+        return [
+            text
+            for text in self._flat.get((kind, ".".join(step.text for step in steps)), ())
+            if len(own := list_indices(text)) == len(indices)
+            and all(map(_matches, indices, own, strict=True))
+        ]
 
     def _is_outside(self, kind: Kind, name: ast.Name) -> bool:
         """Return whether a component names a node of its file, which it cannot see."""
@@ -262,6 +295,8 @@ class Scope:
 
     def leads_to(self, kind: Kind, name: ast.Name) -> bool:
         """Return whether a name or path resolves to a symbol of this kind."""
+        if self.match_flat(kind, name):
+            return True
         scope = self
         steps = name.path or (ast.PathSegment(name.text, (), name.span),)
         for step in steps[:-1]:
@@ -325,6 +360,12 @@ class Scope:
                 "declaration that it replaces. If it needs an imported value, write its expression here"
             )
         return "declare it above"
+
+
+def _matches(index: ast.Expr, text: str) -> bool:
+    return isinstance(index, ast.Star) or (
+        isinstance(index, ast.Number) and str(index.value) == text
+    )
 
 
 def _is_above(first: ast.Name, second: ast.Name) -> bool:

@@ -37,7 +37,9 @@ def _list_answers(analysis: Analysis, question: Diagnostic) -> Iterator[Fix]:
     if analysis.model is None:
         return
     net = analysis.model.net.compact
-    spans = {get_array(node.name): node.span for node in (*net.places, *net.transitions)}
+    # Several statements can declare one array, as in a flat file. The last one here wins.
+    nodes = sorted((*net.places, *net.transitions), key=lambda node: node.name in question.nodes)
+    spans = {get_array(node.name): node.span for node in nodes}
     for text, array, meaning in list_additions(question):
         if not array:
             end = len(source.text)

@@ -13,6 +13,7 @@ from spn.core.grouping import group_pairs
 
 MAX_LISTED = 3  # elements of one array in a message
 _INDICES = re.compile(r"\[.*?\]")
+_STEP = re.compile(r"([^.[]+)((?:\[.*?\](?=\.|$))?)")
 _INDEX = re.compile(r"(?<=[\[,])[^][,]+")
 
 
@@ -64,6 +65,11 @@ def write_wildcards(name: str) -> str:
     return _INDEX.sub("*", get_statement(name))
 
 
+def quote_steps(name: str) -> str:
+    """Put backquotes around each part of a name that needs them, as in `` `in line`[*].idle ``."""
+    return _STEP.sub(lambda step: quote(step[1]) + step[2], name)
+
+
 def write_selection(selected: Iterable[str], declared: Iterable[str]) -> list[str]:
     """Return how a statement names exactly the `selected` ones among the `declared` nodes.
 
@@ -73,7 +79,7 @@ def write_selection(selected: Iterable[str], declared: Iterable[str]) -> list[st
     written = []
     for array, names in group_pairs((get_array(x), x) for x in list_statements(selected)).items():
         written += _write_members(names, arrays[array])
-    return [name if "*" in name else quote(name) for name in written]
+    return list(map(quote_steps, written))
 
 
 def _write_members(selected: list[str], array: list[str]) -> list[str]:

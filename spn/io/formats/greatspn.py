@@ -577,7 +577,8 @@ def _text(node: Node, names: Mapping[str, str]) -> str:
                 getattr(node, "span", None),
                 "export the chain",
             )
-    return to_text(map_expression(node, lambda n: Tokens(names[n.place]))).replace(" ", "")
+    text = to_text(map_expression(node, lambda n: Tokens(names[n.place])))
+    return text.replace(" ", "").replace("`", "")  # Our reserved words are plain names there.
 
 
 def _distribution_text(t: Timed) -> str:

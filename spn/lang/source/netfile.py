@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from fractions import Fraction
 from functools import partial
+from itertools import pairwise
 from typing import NamedTuple
 
 from spn.core.distributions.arithmetic import Maximum, Total
@@ -24,8 +25,10 @@ from spn.core.distributions.families import (
     Scaled,
     Shifted,
 )
+from spn.core.distributions.histogram import Histogram
 from spn.core.distributions.joint import SharedDraw
 from spn.core.distributions.leaves import leaves
+from spn.core.distributions.phases import Phases
 from spn.core.errors import ModelError, make_error
 from spn.core.expr import nodes
 from spn.core.expr.dimensions import DATA, NUMBER, TIME, Dimension, base_unit
@@ -499,10 +502,16 @@ def distribution_text(d: Distribution, unit: Dimension) -> str:  # noqa: PLR0912
             if len(set(d.weights)) == 1:
                 return f"empirical([{values}])"
             return f"empirical([{values}], weights = [{', '.join(map(decimal, d.weights))}])"
+        case Capped():  # before Mixture, which is its base
+            return f"min({inner(d.whole)}, {amount(d.cap)})"
         case Mixture():
             return f"mix({', '.join(f'{decimal(p)}: {inner(part)}' for p, part in d.parts)})"
-        case Capped():
-            return f"min({inner(d.whole)}, {amount(d.cap)})"
+        case Phases():
+            return inner(d.total)
+        case Histogram():
+            bins = zip(d.masses.tolist(), pairwise(d.edges.tolist()), strict=True)
+            parts = (f"{p!r}: uniform({amount(a)}, {amount(b)})" for p, (a, b) in bins if p)
+            return f"mix({', '.join(parts)})"
         case Scaled():
             return f"scale({inner(d.distribution)}, {decimal(d.by)})"
         case Shifted():

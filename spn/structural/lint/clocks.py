@@ -17,6 +17,7 @@ from spn.core.net.model import (
     Timed,
     Transition,
     find_arc_places,
+    place_index,
     timed_transitions,
 )
 from spn.core.net.names import get_array, list_statements
@@ -144,7 +145,8 @@ def _check_departure(
     services = [t for t in (mover, *rivals) if t.name in arms and arms[t.name].is_implicit]
     if names and may_exceed(net, place, 1):
         has_timeout = bool(owned_input(net, mover))
-        repair = f"add `order fifo` to {get_array(place)}" if has_timeout else OWN_PLACE
+        queue = net.places[place_index(net)[place]]
+        repair = add("order fifo", queue) if has_timeout else OWN_PLACE
         yield _ask(
             f"when {mover.name} takes a token of {place}, the delay of {join_names(names)} runs on "
             "for the next token",

@@ -8,6 +8,7 @@ import re
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import replace
+from functools import partial
 
 from spn.core.distributions.families import Deterministic
 from spn.core.errors import Diagnostic
@@ -15,6 +16,7 @@ from spn.core.expr.nodes import ONE
 from spn.core.graphs import find_reachable
 from spn.core.grouping import group_pairs
 from spn.core.net import semantics
+from spn.core.net.arms import check_arms
 from spn.core.net.bounded_search import visit_markings
 from spn.core.net.model import (
     FLUSH,
@@ -26,6 +28,7 @@ from spn.core.net.model import (
     Net,
     Timed,
     Transition,
+    change_timed,
     find_arc_places,
     immediate_transitions,
     timed_transitions,
@@ -39,6 +42,7 @@ from spn.structural.lint.questions import Answer, accept, add, ask, write_relati
 from spn.structural.token_identity import may_exceed
 
 MAX_INSTANT = 200  # markings that are examined within one instant
+ONE_TOKEN = "give the job places of its own, in which no firing splits or joins its token"
 WEAR_RATIO = 2  # A delay that is this much longer than its rival would hardly ever win as written.
 
 
@@ -159,15 +163,21 @@ class _Clock:
                 f"the same token goes on after it has waited in {get_array(p)}"
             )
             for p in ways
+            if self._can_follow([p])
         }
         default = "the delay ends when its token leaves" if t.timer else "any next token goes on"
         yield _ask(
             t,
             f"it is unclear which token continues the delay of {self.name} after "
             f"{name_arrays(u.name for u in self.rivals)}",
-            *repairs.items(),
+            *(repairs.items() or [(ONE_TOKEN, "the same token goes on")]),
             (accept("W0314", t), default),
         )
+
+    def _can_follow(self, places: Sequence[str]) -> bool:
+        """Return whether the net stays valid if the clock follows its token into some places."""
+        kept = partial(replace, memory=Memory.RESUME, kept_in=tuple(places))
+        return not check_arms(change_timed(self.net, self.arms, kept))
 
     def _write(self, place: str) -> str:
         """Return how the statement of `t` names a place, or all the places of its array."""
@@ -199,12 +209,16 @@ class _Clock:
                 f"let {get_array(t.name)} take from `{inputs}`",
                 "one deadline covers all attempts",
             )
+            if t.has_default_servers:
+                repair = f"{repair[0]}, with `servers inf`", repair[1]
         elif not (is_deadline or t.timer or find_arc_places(t, FLUSH)):
             loop = self._find_own_loop(first) or loop
             kept_in = ", ".join(dict.fromkeys(map(self._write, loop)))
             repair = add(f"memory resume in {kept_in}", t), "the delay goes on, as wear does"
         else:
             return
+        if not self._can_follow(loop):
+            repair = ONE_TOKEN, repair[1]
         yield _ask(
             t,
             f"a token can leave {name_arrays(sorted(self.places))} and return through "

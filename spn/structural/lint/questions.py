@@ -9,13 +9,15 @@ from spn.core.errors import Diagnostic, Severity
 from spn.core.formatting import list_first, percent
 from spn.core.grouping import group_pairs
 from spn.core.net.model import Acceptance, Place, Transition
-from spn.core.net.names import get_array, get_statement, write_wildcards
+from spn.core.net.names import get_array, get_statement, quote_steps, write_wildcards
 from spn.core.source import Span
 
 Answer = tuple[str, str]  # what to write, and when that is right, as a clause that follows "if"
 
 MAX_NAMED = 3  # nodes in a message
-_ADDITION = re.compile(r"^ +add (?:`(.+)` to (.+)|the line `(.+)`)\n +if (.+)", re.MULTILINE)
+_ADDITION = re.compile(
+    r"^ +add (?:`(.+)` to (?!the `)(.+)|the line `(.+)`)\n +if (.+)", re.MULTILINE
+)
 _ACCEPT = re.compile(r"`accept (W\d+) : (.*)`")
 
 
@@ -37,13 +39,21 @@ def ask(
 
 
 def add(clause: str, node: Place | Transition) -> str:
-    """Return the answer that adds a clause to the statement of a node."""
+    """Return the answer that gives the statement of a node a clause, which it can have only once."""
+    word = clause.partition(" ")[0]
+    if node.span and re.search(rf"\s{word}\s", re.sub("`.*?`|//.*", "", node.span.text)):
+        if word == "resets":
+            return (
+                f"add `{clause.removeprefix('resets ')}` to the `resets` of {get_array(node.name)}"
+            )
+        return f"write `{clause}` for {get_array(node.name)}, in place of its `{word}`"
     return f"add `{clause}` to {get_array(node.name)}"
 
 
 def accept(code: str, node: Place | Transition) -> str:
     """Return the answer that the net is right as it is. `node` must come first in the question."""
-    return f"add the line `accept {code} : {write_wildcards(node.name)}`"
+    name = write_wildcards(node.name)
+    return f"add the line `accept {code} : {quote_steps(name) if node.span else name}`"
 
 
 def write_relative(name: str, user: Transition) -> str:
@@ -52,9 +62,14 @@ def write_relative(name: str, user: Transition) -> str:
     For ``w[2].reply[3]``, the statement ``retry[k in 1..n]`` of ``w[2].retry[3]`` has ``reply[k]``.
     """
     instance, dot, own = get_statement(user.name).rpartition(".")
-    name = get_statement(name).removeprefix(instance + dot)
+    name = get_statement(name)
+    if user.span is None:
+        return name
+    if f"`{user.name}`" in user.span.text:  # A flat file has neither instances nor arrays.
+        return quote_steps(name)
+    name = quote_steps(name.removeprefix(instance + dot))
     index = own.partition("[")[2].removesuffix("]")
-    written = user.span and re.match(r"[^:\[]*\[([^:]*)\]", user.span.text)
+    written = re.match(r"[^:\[]*\[([^:]*)\]", user.span.text)
     if not (index and written):
         return name
     variables = re.sub(r" in [^,]*", "", written[1])
@@ -131,8 +146,11 @@ def _merge(copies: Sequence[Diagnostic]) -> Diagnostic:
     first = copies[0]
     if len(copies) == 1 or not first.nodes:
         return first
-    write = write_wildcards if first.span else get_statement
-    subjects = list(dict.fromkeys(write(d.nodes[0]) for d in copies))
+    names = (d.nodes[0] for d in copies)
+    written = (
+        map(quote_steps, map(write_wildcards, names)) if first.span else map(get_statement, names)
+    )
+    subjects = list(dict.fromkeys(written))
     notes = first.notes
     if first.span is None and len(subjects) > 1:
         notes += (f"the same holds for {list_first(subjects[1:], MAX_NAMED)}",)

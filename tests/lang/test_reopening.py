@@ -1,0 +1,189 @@
+"""What spn writes opens again: exported nets, and the answers that its questions offer."""
+
+import math
+import re
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+import spn
+from spn.core.errors import OPEN_QUESTION
+from spn.core.model import with_default_measures
+from spn.core.net.names import get_array
+from spn.io.writing import serialize_model
+from spn.lang.source.netfile import model_text
+from spn.structural.lint.questions import list_additions
+from tests.lang.random_models import make_markov_model, make_model
+from tests.lang.test_unroll import describe_measures, with_outputs_last
+
+DATA = Path(__file__).parents[1] / "data"
+SEEDS = [*range(25), *(pytest.param(k, marks=pytest.mark.slow) for k in range(25, 600))]
+GRADIENT_LINE = re.compile(r"^    ((?:role|join) .*)", re.MULTILINE)
+
+
+def parse_valid(seed):
+    """Return the first valid model from a seed on. A few break the rules for timers."""
+    for k in range(seed, 10**6, 10**4):
+        with suppress(spn.ModelError):
+            return spn.parse(make_model(k))
+    raise AssertionError("no valid model")
+
+
+def list_answers(model, question):
+    """Yield each answer that is given as code, with the text of the model that has it."""
+    text = model.source.text
+    if question.code == OPEN_QUESTION:
+        yield from (
+            (x, f"{text}\n{x}\n") for x in GRADIENT_LINE.findall(question.help.split("also:")[0])
+        )
+    nodes = (*model.net.compact.places, *model.net.compact.transitions)
+    asked = sorted(nodes, key=lambda node: node.name not in question.nodes)
+
+    def edit(array, pattern, replacement):
+        span = next(node.span for node in asked if get_array(node.name) == array)
+        statement, count = re.subn(pattern, lambda _: replacement, span.text, count=1)
+        assert count, (span.text, pattern)
+        return replacement, text[: span.start] + statement + text[span.end :]
+
+    for clause, array, _ in list_additions(question):
+        yield edit(array, "$(?!\n)", f" {clause}") if array else (clause, f"{text}\n{clause}\n")
+    for name, array in re.findall(r"add `(.+)` to the `resets` of (.+)", question.help):
+        yield edit(array, "resets", f"resets {name},")
+    for clause, word, array in re.findall(r"write `((\w+) .+)` for ([^,\n]+)", question.help):
+        yield edit(array, rf"{word} \w+", clause)
+    for clause, array in re.findall(r"write `(~ .+)` for ([^,\n]+)", question.help):
+        yield edit(array, r"~ [^\n]*\)(\s+servers \w+)?", clause)
+    for array, inputs, servers in re.findall(
+        r"let (.+) take from `(.+?)`(?:, with `(.+)`)?$", question.help, re.MULTILINE
+    ):
+        span = next(node.span for node in asked if get_array(node.name) == array)
+        statement = re.sub(r":.*?->", f": {inputs} ->", span.text, count=1, flags=re.DOTALL)
+        yield inputs, f"{text[: span.start]}{statement} {servers}{text[span.end :]}"
+    for clause, arrays in re.findall(r"remove `(.+)` from (.+)", question.help):
+        yield (
+            edit(arrays, clause, "")
+            if " and " not in arrays
+            else (clause, text.replace(clause, ""))
+        )
+
+
+def check_answers(model):
+    """Check all answers, and return the models that they give."""
+    answered = []
+    for question in model.questions:
+        for answer, text in list_answers(model, question):
+            try:
+                after = spn.parse(text)
+            except spn.SpnError as error:
+                pytest.fail(f"{question.code}, {answer}: does not load\n{error}\n{text}")
+            same = [
+                q
+                for q in after.questions
+                if (q.message, q.nodes) == (question.message, question.nodes)
+            ]
+            assert not same, (
+                f"{question.code}, {answer}: does not settle\n{question.message}\n{text}"
+            )
+            answered.append(after)
+    return answered
+
+
+def check_export(model):
+    """The flat text has the same net, measures and open questions."""
+    flat = spn.parse(model_text(model))
+    assert flat.net == with_outputs_last(model.net.unfold())
+    assert describe_measures(flat) == describe_measures(model)
+    assert {q.code for q in flat.questions} == {q.code for q in model.questions}
+    assert "W0205" not in {w.code for w in flat.warnings} - {w.code for w in model.warnings}
+    return flat
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.heavy
+def test_answers_settle_their_question_and_survive_an_export(seed):
+    model = parse_valid(seed)
+    for answered in check_answers(model):
+        check_export(answered)
+    check_answers(check_export(model))
+
+
+def list_examples():
+    """Yield the example of each question in the catalogue, and the models that leave one open."""
+    page = (DATA.parents[1] / "docs/reference/errors/questions.md").read_text(encoding="utf-8")
+    for k, text in enumerate(re.findall(r"```spn.*?\n(.*?)```", page, re.DOTALL)):
+        yield pytest.param(text, id=f"catalogue-{k}")
+    for folder in ("clocks", "fates", "gradients", "routes"):
+        for path in sorted((DATA / folder).glob("*.spn")):
+            text = re.sub(r"(?m)^accept .*", "", path.read_text(encoding="utf-8"))
+            yield pytest.param(text, id=path.stem, marks=pytest.mark.slow)
+
+
+@pytest.mark.parametrize("text", list(list_examples()))
+@pytest.mark.heavy
+def test_the_answers_for_written_models_and_their_exports(text):
+    model = spn.parse(text, base=DATA / "fates")
+    check_answers(model)
+    with suppress(spn.ModelError):  # A flat file must not answer a question by an inherited role.
+        text = model_text(model)
+    check_answers(spn.parse(text))
+
+
+@pytest.mark.parametrize("form", ["pnml", "pnpro"])
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.heavy
+def test_an_export_for_another_tool_has_the_same_chain(seed, form):
+    model = with_default_measures(replace(spn.parse(make_markov_model(seed)), measures=()))
+    try:
+        text = serialize_model(model, form).files[""]
+    except spn.ModelError as error:
+        assert error.diagnostics[0].code in ("E0851", "E0445")
+        return
+    before, after = (
+        spn.solve(x, "ctmc")
+        for x in (model, with_default_measures(replace(spn.parse(text), measures=())))
+    )
+    assert [x.value for x in after.measures.values()] == pytest.approx(
+        [x.value for x in before.measures.values()], rel=1e-9, abs=1e-12
+    )
+
+
+def test_an_accepted_timer():
+    text = """place menu, waiting
+        timed call    : -> menu ~ exp(rate = 1/s)
+        timed choose  : menu -> waiting ~ exp(mean = 1 s) servers inf
+        timed beat    : waiting -> waiting ~ det(0.7 s) servers inf
+        timed hang_up : menu or waiting -> ~ det(2 s) servers inf"""
+    assert spn.parse(text).questions
+    assert not check_export(spn.parse(f"{text}  accept W0310 : hang_up")).warnings
+
+
+def test_an_export_of_0_7_takes_the_upgrade_step():
+    """0.7.0 wrote no `discards`. Each round applies one of the two gradients."""
+    text = (DATA / "stored/0.8.0/backup_workers.spn").read_text(encoding="utf-8")
+    old = spn.parse(re.sub(r"discards (`.*?`,?\s*)+", "", text))
+    assert [q.code for q in old.questions] == [OPEN_QUESTION] and check_answers(old)
+    upgraded = spn.parse(re.sub(r"discards (`.*?`,?\s*)+", "discards received[*] ", text))
+    assert upgraded.net == spn.parse(text).net and not upgraded.questions
+
+
+@pytest.mark.parametrize(
+    ("reference", "tokens"), [("a[*]", 3), ("a[2]", 2), ("w[*].idle", 12), ("w[1].idle", 4)]
+)
+def test_names_in_a_flat_file_are_written_as_in_its_source(reference, tokens):
+    model = spn.parse(f"""place `a[1]` = 1, `a[2]` = 2, `w[1].idle` = 4, `w[2].idle` = 8
+        timed clear : flush {reference} -> ~ det(1 s) servers 1
+        measure left = E(#a[1] + #a[2] + #w[1].idle + #w[2].idle)""")
+    assert spn.solve(model)["left"] == pytest.approx(15 - tokens)
+
+
+def test_a_part_of_recorded_phases_is_exported():
+    model = spn.parse(
+        'timed t : -> ~ part(phases(uniform(1 s, 2 s), "job.steps.csv"), 0, 0.5)',
+        base=DATA / "stored",
+    )
+    before, after = (
+        x.net.transitions[0].distribution for x in (model, spn.parse(model_text(model)))
+    )
+    assert math.isclose(before.mean(), after.mean()) and math.isclose(before.cv(), after.cv())
