@@ -1,5 +1,6 @@
 """Base classes of commands. A command is a dataclass whose fields are its arguments and options."""
 
+import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
@@ -25,8 +26,10 @@ from spn.cli.terminal import print_blocks, print_diagnostics, print_json, print_
 from spn.core import budget
 from spn.core.display import format_json
 from spn.core.errors import OPEN_QUESTION, DataError, Diagnostic, ModelError, make_error, suggest
+from spn.core.files import track
 from spn.core.note import Note
-from spn.core.outputs import check_output, write
+from spn.core.output_kinds import OutputKind
+from spn.core.outputs import check_output, check_unread, has_content, write
 from spn.core.shell import format_command
 from spn.solvers.auto.methods import METHODS
 lazy from spn.core.measure import follows_gradients
@@ -43,9 +46,10 @@ lazy from spn.io.resuming import use_stored_models
 lazy from spn.routes.gradients.description import describe_gradients
 lazy from spn.routes.jobs.delays import describe_job_routes
 lazy from spn.simulation.executors import cluster
-lazy from spn.viz.output import output_format, save
+lazy from spn.viz.output import output_format, output_kind, save
 
 OUTPUTS = ("output", "plot", "draw", "trajectory")  # the fields that name output files
+INPUTS = ("file", "files", "params", "measured", "validate", "cluster", "path")
 
 
 def option(help: str, metavar: str | None = None, *names: str, **settings: Any) -> Any:
@@ -56,6 +60,13 @@ def option(help: str, metavar: str | None = None, *names: str, **settings: Any) 
 def flag(name: str, help: str) -> Any:
     """Declare a Boolean option that has no negative form."""
     return Option(name, help=help)
+
+
+def keeps_earlier(path: str) -> bool:
+    """Return whether a file exists that an interrupted result must not replace, and say so."""
+    if exists := has_content(Path(path)):
+        print_note(f"{path} is unchanged, because the command was interrupted")
+    return exists
 
 
 def _parse_method(text: str) -> str:
@@ -109,6 +120,7 @@ TracedLayout = Annotated[
     str | None,
     option("Parallelism of the traced job, such as tensor=2,pipeline=4,data=8.", "DEGREES"),
 ]
+Force = Annotated[bool, flag("--force", "Replace an existing file, unless it is an input.")]
 Strict = Annotated[bool, flag("--strict", "Reject a trace that has invalid records.")]
 
 
@@ -138,18 +150,36 @@ class Command:
         """Return those of the named fields that exist and are set."""
         return {n: value for n in names if (value := getattr(self, n, None)) is not None}
 
+    def is_forced(self) -> bool:
+        """Return whether --force was given."""
+        return bool(self.values("force").get("force"))
+
+    def list_outputs(self) -> list[Path]:
+        """Return the files that the command will write."""
+        return list(self._paths(*OUTPUTS))
+
+    def output_kind(self, path: Path) -> OutputKind | None:
+        """Return what one of the outputs will hold, or raise an error for an unknown format."""
+        raise NotImplementedError  # each subcommand with an output overrides this
+
     def check_outputs(self) -> None:
-        """Fail before any work if an output cannot be written, or is also the checkpoint."""
-        for target in self._paths(*OUTPUTS, "checkpoint"):
+        """Fail before any work if an output cannot be written, or would replace another file."""
+        outputs = self.list_outputs()
+        if not outputs:
+            self.reject("without an output file", "force")
+        for target in (*outputs, *self._paths("checkpoint")):
             check_output(target)
-        for target, checkpoint in product(self._paths(*OUTPUTS), self._paths("checkpoint")):
+        for target, checkpoint in product(outputs, self._paths("checkpoint")):
             if target.resolve() == checkpoint.resolve():
                 message = f"cannot write {target}: it is the checkpoint of this command"
                 raise make_error(DataError, "E0914", message, help="give another path")
+        for target in outputs:
+            track(*filter(os.path.isfile, self._paths(*INPUTS)))
+            check_output(target, self.output_kind(target))
 
     def writes_files(self) -> bool:
         """Return whether the command has work to finish even if nobody reads what it prints."""
-        return any(self._paths(*OUTPUTS))
+        return bool(self.list_outputs())
 
     def _paths(self, *names: str) -> Iterator[Path]:
         for value in self.values(*names).values():
@@ -251,6 +281,8 @@ class ModelCommand(Command):
                 path, params=self.overrides(path), lossy=self.values("lossy").get("lossy") or None
             )
             model = model if self.sweeps(model) else check_overrides(model, is_tested=is_tested)
+        for target in self.list_outputs():  # Only now are the imports and the data known.
+            check_unread(target)
         if warn:
             print_diagnostics(*self.select_warnings(model))
             self._printed |= set(map(Note.from_warning, model.warnings))
@@ -303,8 +335,12 @@ class AnalysisCommand(ModelCommand):
             "--output",
         ),
     ] = None
+    force: Force = False
     json: Json = False
     verbose: Verbose = False
+
+    def output_kind(self, path: Path) -> OutputKind | None:
+        return output_kind(path)
 
     def analyse(self, options: dict[str, Any]) -> int:
         """Compute and print the result. `options` are keywords for the Python API."""
@@ -343,7 +379,6 @@ class AnalysisCommand(ModelCommand):
         if "precise_for" in options:
             options["precise_for"] = parse_names(str(options["precise_for"]))
         with budget.limit(self.max_seconds), status.stage("working"), ExitStack() as stack:
-            self.check_formats(plottable=True)
             if self.checkpoint:
                 stack.enter_context(use_stored_models(self.checkpoint, read_stored_models))
             if self.scheduler:
@@ -400,6 +435,8 @@ class AnalysisCommand(ModelCommand):
         command = self.command_line(result.seed if is_random else None)
         status.finishing = True
         for path in self.output or ():
+            if result.interrupted and keeps_earlier(path):
+                continue
             if data and output_format(path) == "json":
                 write(f"{format_json(data)}\n".encode(), path)
             else:

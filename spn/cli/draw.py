@@ -7,12 +7,21 @@ from pathlib import Path
 from typing import Annotated, Literal
 
 from spn.cli.codes import Code
-from spn.cli.command import Lossy, Method, ModelCommand, ModelFile, Precision, Seed, flag, option
+from spn.cli.command import (
+    Force,
+    Lossy,
+    Method,
+    ModelCommand,
+    ModelFile,
+    Precision,
+    Seed,
+    flag,
+    option,
+)
 from spn.cli.inputs import model_file, parse_duration
 from spn.cli.terminal import echo, print_note, status
 from spn.core.errors import DataError, make_error
-from spn.core.output_kinds import is_diagram
-from spn.core.outputs import write
+from spn.core.output_kinds import OutputKind, is_plot
 lazy from spn.io.loading import load_unexpanded
 lazy from spn.solvers import solve
 lazy from spn.viz.diagram.dot import NAME_SIZE
@@ -45,6 +54,7 @@ class Draw(ModelCommand):
         str | None,
         option("Output file, or - for stdout (default: MODEL.svg).", "FILE", "-o", "--output"),
     ] = None
+    force: Force = False
     format: Annotated[
         Literal["svg", "png", "pdf", "dot", "tikz", "mermaid"] | None,
         option("Overrides the file suffix."),
@@ -86,8 +96,17 @@ class Draw(ModelCommand):
     precision: Precision = None
     lossy: Lossy = False
 
-    def writes_files(self) -> bool:
-        return self.output != "-"
+    def output_kind(self, path: Path) -> OutputKind | None:
+        model_file(self.file)  # Its name may be that of the output.
+        choose_format(path, self.format)
+        if not (self.output or self.force) and is_plot(path):
+            message = f"cannot write {path}: it exists, and is a plot"
+            raise make_error(DataError, "E0914", message, help="name the output with -o")
+        return OutputKind.PICTURE
+
+    def list_outputs(self) -> list[Path]:
+        stem = Path(self.file).stem + ("_gantt" if self.gantt else "")
+        return [] if self.output == "-" else [Path(self.output or f"{stem}.{self.format or 'svg'}")]
 
     def run(self) -> int:
         solver = None
@@ -121,13 +140,9 @@ class Draw(ModelCommand):
         if self.output == "-":
             sys.stdout.buffer.write(drawing.render(self.format or "svg"))
             return Code.OK
-        stem = Path(self.file).stem + ("_gantt" if self.gantt else "")
-        path = self.output or f"{stem}.{self.format or 'svg'}"
+        (path,) = self.list_outputs()
         form = choose_format(path, self.format)
-        if not self.output and Path(path).is_file() and not is_diagram(Path(path)):
-            message = f"cannot write {path}: it exists, and is not an earlier diagram"
-            raise make_error(DataError, "E0914", message, help="name the output with -o")
-        write(drawing.render(form), path)
+        drawing.save(path, form)
         if form in ("png", "pdf") and (missing := missing_characters(drawing.scene)):
             print_note(f"no installed font has {missing[:20]}; an SVG can use the viewer's fonts")
         if self.width and (size := round(NAME_SIZE * drawing.scene.scale, 1)) < MIN_LEGIBLE_SIZE:
@@ -137,5 +152,5 @@ class Draw(ModelCommand):
                 "spans the stages. Use more width, or put such stages into one component, which "
                 "the overview closes into a box."
             )
-        echo(f"wrote {path}")
+        echo(f"wrote {self.output or path}")
         return Code.OK

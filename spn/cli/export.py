@@ -5,10 +5,11 @@ from pathlib import Path
 from typing import Annotated
 
 from spn.cli.codes import Code
-from spn.cli.command import ModelCommand, ModelFile, flag, option
+from spn.cli.command import Force, ModelCommand, ModelFile, flag, option
 from spn.cli.terminal import echo, print_data, print_diagnostics, print_note
+from spn.core.output_kinds import OutputKind
 lazy from spn.io.loading import warn_needless_lossy
-lazy from spn.io.writing import serialize_model
+lazy from spn.io.writing import export_kind, serialize_model
 lazy from spn.viz.export import find_points
 
 
@@ -23,12 +24,16 @@ class Export(ModelCommand):
 
     file: ModelFile
     output: Annotated[str, option("Output file, or - for stdout.", "FILE", "-o", "--output")]
+    force: Force = False
     to: Annotated[
         str | None, option("Format (default: by the file suffix).", "FORMAT", "--format")
     ] = None
     lossy: Annotated[
         bool, flag("--lossy", "Convert even if features are replaced or left out.")
     ] = False
+
+    def output_kind(self, path: Path) -> OutputKind | None:
+        return export_kind(self.to or "", str(path))
 
     def run(self) -> int:
         model = self.load(self.file, warn=False)

@@ -3,19 +3,21 @@
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Annotated, Any, Literal
 
 import numpy as np
 from typer import Argument
 
 from spn.cli.codes import Code
-from spn.cli.command import TableCommand, Verbose, option
+from spn.cli.command import Force, TableCommand, Verbose, option
 from spn.cli.inputs import trace_path
 from spn.cli.terminal import print_blocks, print_json, print_note
 from spn.core.arrays import Flags, Floats
 from spn.core.display import ResultBlock
 from spn.core.errors import DataError, SpnError, make_error
 from spn.core.formatting import count, number
+from spn.core.output_kinds import OutputKind
 from spn.core.shell import format_command
 from spn.core.table import Align, Column, Table
 from spn.lang.distribution_files import FILE_OPTIONS
@@ -73,14 +75,17 @@ class FitDurations(TableCommand):
         str | None,
         option("Write CDF and Q-Q plots (.svg, .png, .pdf).", "FILE", "-o", "--output"),
     ] = None
+    force: Force = False
     verbose: Verbose = False
+
+    def output_kind(self, path: Path) -> OutputKind | None:
+        choose_format(path, None, FORMATS)
+        return OutputKind.PICTURE
 
     def run(self) -> int:
         if self.json:
             self.reject("with --json", "verbose")
         path = trace_path(self.file)
-        if self.plot:
-            choose_format(self.plot, None, FORMATS)
         if self.family not in RANKED_FAMILIES:
             self.reject(f"with --family {self.family}", "criterion")
         if self.name is None:

@@ -16,6 +16,7 @@ from spn.cli.codes import Code, error_code
 from spn.cli.terminal import discard, print_diagnostics, print_error, status, supervise
 from spn.core.errors import RunInterruptedError, SpnError
 from spn.core.files import record_reads
+from spn.core.outputs import forcing
 
 DEBUG = "SPN_DEBUG"
 
@@ -49,11 +50,12 @@ def _run(argv: list[str], *, owns_process: bool) -> int:
         command = parse_command(argv)
         if isinstance(command, int):
             return command
-        command.check_outputs()
-        status.must_go_on = command.writes_files()
-        status.lost_output = None
-        with record_reads(), supervise(command.time_limit()) if owns_process else nullcontext():
-            code = command.run()
+        with record_reads(), forcing(command.is_forced()):
+            command.check_outputs()
+            status.must_go_on = command.writes_files()
+            status.lost_output = None
+            with supervise(command.time_limit()) if owns_process else nullcontext():
+                code = command.run()
         if status.lost_output and code == Code.OK:
             raise status.lost_output
         sys.stdout.flush()
@@ -62,7 +64,10 @@ def _run(argv: list[str], *, owns_process: bool) -> int:
         name = f" {argv[0]}" if argv and argv[0] in COMMANDS else ""
         print_error(error.format_message(), f"see `spn{name} --help`")
         return Code.USAGE
-    except KeyboardInterrupt, RunInterruptedError:
+    except KeyboardInterrupt as stop:
+        print_error("; ".join(["interrupted", *map(str, stop.args)]))
+        return Code.INTERRUPTED
+    except RunInterruptedError:
         print_error("interrupted")
         return Code.INTERRUPTED
     except BrokenPipeError:

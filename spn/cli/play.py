@@ -5,10 +5,11 @@ from pathlib import Path
 from typing import Annotated
 
 from spn.cli.codes import Code
-from spn.cli.command import Lossy, ModelCommand, ModelFile, Seed, option
+from spn.cli.command import Force, Lossy, ModelCommand, ModelFile, Seed, option
 from spn.cli.inputs import model_file
 from spn.cli.terminal import echo
 from spn.cli.watch import PAGE_SEED, PageCommand
+from spn.core.output_kinds import OutputKind
 from spn.core.outputs import write
 from spn.simulation.streams import fresh_seed
 lazy from spn.viz.tokengame.frames import View
@@ -39,10 +40,14 @@ class Play(ModelCommand, PageCommand):
     output: Annotated[
         str | None, option("Write a standalone page with a recorded run.", "FILE", "-o", "--output")
     ] = None
+    force: Force = False
     firings: Annotated[
         int | None, option("Length of the recorded run (default: 500).", "N", min=1)
     ] = None
     lossy: Lossy = False
+
+    def output_kind(self, path: Path) -> OutputKind | None:
+        return OutputKind.PAGE
 
     def run(self) -> int:
         if self.property:

@@ -11,6 +11,7 @@ from typer import Argument
 
 from spn.cli.codes import exit_code
 from spn.cli.command import (
+    Force,
     MaxSeconds,
     Seed,
     StepTime,
@@ -18,6 +19,7 @@ from spn.cli.command import (
     TracedLayout,
     Verbose,
     Warmup,
+    keeps_earlier,
     option,
 )
 from spn.cli.inputs import parse_assignments, parse_fraction, parse_values
@@ -26,10 +28,9 @@ from spn.core import budget
 from spn.core.display import ResultBlock
 from spn.core.errors import DataError, make_error
 from spn.core.output_kinds import OutputKind
-from spn.core.outputs import check_output, check_text_output
 lazy from spn.sgd.prediction.report.result import MAX_WARNINGS, Prediction
 lazy from spn.sgd.prediction.run import predict
-lazy from spn.viz.output import IMAGE_FORMATS, output_format, save
+lazy from spn.viz.output import IMAGE_FORMATS, output_kind, save
 lazy from spn.viz.prediction import save_timeline
 
 
@@ -87,6 +88,7 @@ class PredictionCommand(TraceCommand):
             "--output",
         ),
     ] = None
+    force: Force = False
     warmup: Warmup = None
     layout: TracedLayout = None
     step_time: StepTime = None
@@ -102,13 +104,16 @@ class PredictionCommand(TraceCommand):
     max_seconds: MaxSeconds = None
     verbose: Verbose = False
 
+    def output_kind(self, path: Path) -> OutputKind | None:
+        if path.suffix.lower() == ".json":
+            return OutputKind.TIMELINE
+        return OutputKind.TEXT if path.suffix == ".spn" else output_kind(path)
+
     def time_limit(self) -> float | None:
         return self.max_seconds
 
     def collect_options(self) -> dict[str, Any]:
-        """Check the outputs, and return the keywords for the Python API."""
-        for path in self.output or ():
-            _check_output(path)
+        """Return the keywords for the Python API."""
         options: dict[str, Any] = self.reader_options() | self.values(
             "mechanism",
             "cluster",
@@ -154,6 +159,8 @@ class PredictionCommand(TraceCommand):
             print_blocks(block for block in prediction.blocks(self.verbose) if block not in shown)
         status.finishing = True
         for path in self.output or ():
+            if prediction.interrupted and keeps_earlier(path):
+                continue
             for file in _save(prediction, path, self.command_line(prediction.seed)):
                 print_note(f"wrote {file}")
         return exit_code(converged=prediction.converged, interrupted=prediction.interrupted)
@@ -212,16 +219,6 @@ class Predict(PredictionCommand):
                 self.files or (), preview=None if self.json else print_table, **options
             )
         return self.present(prediction, shown)
-
-
-def _check_output(path: str) -> None:
-    """Reject unknown formats, and files that must not be replaced, before the work."""
-    if path.lower().endswith(".json"):
-        check_output(path, OutputKind.TIMELINE)
-    elif path.endswith(".spn"):
-        check_text_output(path)
-    else:
-        output_format(path)
 
 
 def _save(prediction: Prediction, path: str, command: str) -> list[Path]:

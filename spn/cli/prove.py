@@ -1,12 +1,14 @@
 """The ``spn prove`` command."""
 
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Annotated
 
 from spn.cli.codes import Code
-from spn.cli.command import Json, Lossy, MaxSeconds, ModelCommand, ModelFile, Verbose, option
+from spn.cli.command import Force, Json, Lossy, MaxSeconds, ModelCommand, ModelFile, Verbose, option
 from spn.cli.inputs import parse_assignments, parse_names, usage_error
 from spn.cli.terminal import print_blocks, print_json, print_note, status
+from spn.core.output_kinds import OutputKind
 from spn.core.outputs import write
 lazy from spn.solvers.verification.prove import prove
 
@@ -30,16 +32,20 @@ class Prove(ModelCommand):
     output: Annotated[
         str | None, option("Write the proof obligations to a .smt2 file.", "FILE", "-o", "--output")
     ] = None
+    force: Force = False
     max_seconds: MaxSeconds = None
     json: Json = False
     verbose: Verbose = False
     lossy: Lossy = False
 
+    def output_kind(self, path: Path) -> OutputKind | None:
+        if path.suffix != ".smt2":
+            raise usage_error(f"proof obligations are written to a .smt2 file, not {self.output!r}")
+        return OutputKind.PROOF
+
     def run(self) -> int:
         if self.json:
             self.reject("with --json", "verbose")
-        if self.output is not None and not self.output.endswith(".smt2"):
-            raise usage_error(f"proof obligations are written to a .smt2 file, not {self.output!r}")
         names = () if self.for_all is None else parse_names(self.for_all)
         for name in parse_assignments(self.parameter).keys() & names:
             raise usage_error(f"{name} is given with both -p and --for-all")

@@ -14,6 +14,8 @@ from spn.core.errors import AnalysisError, make_error
 from spn.core.formatting import count, number
 from spn.core.keywords import UnknownOptionError
 from spn.core.note import Note
+from spn.core.output_kinds import OutputKind
+from spn.core.outputs import protect_from_partial
 from spn.core.table import Align, Column, Table
 lazy from spn.core.model import Model
 lazy from spn.core.result import record_to_json
@@ -60,6 +62,15 @@ class Simulate(AnalysisCommand):
             "--path",
         ),
     ] = None
+
+    def output_kind(self, path: Path) -> OutputKind | None:
+        if not self.trajectory:
+            return super().output_kind(path)
+        self.reject("with --path", "output")
+        if path.name.lower().endswith((".json", ".json.gz")):
+            return OutputKind.TIMELINE
+        is_plot = path.suffix[1:].lower() in IMAGE_FORMATS
+        return OutputKind.PICTURE if is_plot else OutputKind.TRAJECTORY
 
     def time_limit(self) -> None:
         """Never end the process by force, because a file may be half written."""
@@ -127,15 +138,17 @@ class Simulate(AnalysisCommand):
             "precise_for",
             "replications",
             "checkpoint",
-            "output",
             "verbose",
         )
         horizon: Any = options.pop("horizon", None)
-        if file.lower().endswith((".json", ".json.gz")):
+        kind = self.output_kind(Path(file))
+        if kind is OutputKind.TIMELINE:
             horizon = horizon or (FURTHEST if "max_firings" in options else None)
             run = write_timeline(model, file, horizon, **options)
-        elif Path(file).suffix[1:].lower() in IMAGE_FORMATS:
+        elif kind is OutputKind.PICTURE:
             history = path(model, horizon, **options)
+            if history.interrupted:
+                protect_from_partial(file)
             plot(history, file)
             ending = history.ending.value
             run = Written(
@@ -144,6 +157,7 @@ class Simulate(AnalysisCommand):
                 time=history.time,
                 ending=ending,
                 seed=history.seed,
+                interrupted=history.interrupted,
                 complete=ending != "firings",
             )
         else:

@@ -2,10 +2,12 @@
 
 from dataclasses import dataclass, replace
 from itertools import islice
+from pathlib import Path
 from typing import Annotated
 
 from spn.cli.codes import Code, exit_code
 from spn.cli.command import (
+    Force,
     Json,
     Lossy,
     MaxSeconds,
@@ -21,6 +23,7 @@ from spn.cli.draw import Theme
 from spn.cli.inputs import parse_fraction
 from spn.cli.terminal import print_blocks, print_json, print_note, status
 from spn.core.note import Note
+from spn.core.output_kinds import OutputKind
 lazy from spn.experiments.stationary import stationary
 lazy from spn.statespace.states import states, states_headline, states_notes
 lazy from spn.statespace.summary_format import markings_grid, never_left_grid
@@ -62,10 +65,15 @@ class CountStates(ModelCommand):
         int | None, option("Limit on markings (default: 20 million).", "N", min=1)
     ] = None
     draw: Annotated[str | None, option("Also draw the reachability graph.", "FILE")] = None
+    force: Force = False
     theme: Theme = "light"
     json: Json = False
     verbose: Verbose = False
     lossy: Lossy = False
+
+    def output_kind(self, path: Path) -> OutputKind | None:
+        choose_format(path)
+        return OutputKind.PICTURE
 
     def time_limit(self) -> float | None:
         return self.max_seconds
@@ -101,9 +109,7 @@ class CountStates(ModelCommand):
         return exit_code(converged=table.converged, interrupted=table.interrupted)
 
     def _summarise(self) -> int:
-        if self.draw:
-            choose_format(self.draw)
-        else:
+        if not self.draw:
             self.reject("without --draw", "theme")
         with status.stage("exploring markings"):
             summary = states(self.load(self.file), max_states=self.max_states)

@@ -2,17 +2,19 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import Annotated, Any
 
 from typer import Argument
 
 from spn.cli.codes import Code
-from spn.cli.command import Strict, TableCommand, Verbose, option
+from spn.cli.command import Force, Strict, TableCommand, Verbose, option
 from spn.cli.inputs import trace_path
 from spn.cli.terminal import print_blocks, print_json, print_note
 from spn.core.display import ResultBlock
 from spn.core.expr.dimensions import TIME
 from spn.core.formatting import count, number, quantity
+from spn.core.output_kinds import OutputKind
 from spn.core.table import Align, Column, Table
 lazy from spn.sgd.reading.recording import read_recording
 lazy from spn.traces.export import write_records
@@ -48,6 +50,10 @@ class ShowTrace(TableCommand):
     output: Annotated[
         str | None, option("Write the records (.csv, .parquet).", "FILE", "-o", "--output")
     ] = None
+    force: Force = False
+
+    def output_kind(self, path: Path) -> OutputKind | None:
+        return OutputKind.RECORDS
 
     def run(self) -> int:
         paths = list_files(map(trace_path, self.files))

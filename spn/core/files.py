@@ -22,6 +22,7 @@ FileVersion = tuple[int, ...]
 UNICODE = ("utf_8", "utf_16")
 ENCODINGS = (*UNICODE, "cp1252")
 _read_files: ContextVar[dict[Path, FileVersion] | None] = ContextVar("files", default=None)
+_ever_read: set[FileVersion] = set()  # by any thread, and whether or not reads are recorded
 
 
 def find_encoding(data: bytes, encodings: Sequence[str] = ENCODINGS) -> str:
@@ -80,6 +81,7 @@ def track(*paths: Path) -> None:
 def open_input(path: StrPath) -> BinaryIO:
     """Open a user's file for reading. All readers call this, so that no output replaces the file."""
     track(Path(path))
+    _ever_read.add(read_version(Path(path))[:3])
     return open(path, "rb")
 
 
@@ -93,6 +95,11 @@ def was_read(path: Path) -> bool:
     """Return whether a file has been read within :func:`record_reads`, under any of its names."""
     identity = read_version(path)[:2]
     return any(version[:2] == identity for version in (_read_files.get() or {}).values() if version)
+
+
+def was_ever_read(path: Path) -> bool:
+    """Return whether this process has read a file since it was last saved."""
+    return read_version(path)[:3] in _ever_read
 
 
 def import_pyarrow() -> tuple[Any, Any]:

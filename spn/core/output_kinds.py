@@ -1,7 +1,8 @@
 """Recognition of the files that spn has written, which are the only ones that it may replace.
 
-Most formats are recognised by a part that spn always writes in the same way. People edit models and
-prose, so these get a *seal*, a last line with a checksum of the rest.
+Pictures name their creator in their metadata. Most other formats are recognised by a part that spn
+always writes in the same way. People edit models, prose and the source text of diagrams, so these get
+a *seal*, a last line with a checksum of the rest.
 """
 
 import os
@@ -15,8 +16,10 @@ lazy from pyarrow.parquet import read_schema
 
 HEAD = 1 << 16  # bytes in which a signature is looked for
 _SEAL = re.compile(rb"Written by spn \(checksum ([0-9a-f][0-9a-f ]*)\)\.")
-# Every result has a table, and the model of a prediction has this heading.
-_RESULT_TEXT = re.compile(rb"\n[-| :]*---[-| :]*\r?\n|as configured by spn predict")
+# The creator in the metadata of a picture.
+DIAGRAM_CREATOR = "spn"
+PLOT_CREATOR = "spn plot"
+_MATPLOTLIB_PDF = b"%PDF-1.4\n%\xac\xdc"
 
 
 class OutputKind(StrEnum):
@@ -37,7 +40,7 @@ class OutputKind(StrEnum):
 _SIGNATURES = (
     (OutputKind.PROGRESS, rb"spn (checkpoint|experiment) "),
     (OutputKind.TIMELINE, rb'\{"otherData": \{"writer": "spn simulated timeline"'),
-    (OutputKind.TRAJECTORY, rb"time,transition[,\n]"),
+    (OutputKind.TRAJECTORY, rb"time,transition(,[^\n]*)?\n(0\.0,[,\n]|\Z)"),
     (OutputKind.RECORDS, rb"record,operation,type,kind,layer,"),
     (OutputKind.PROOF, rb"; Proof obligations of [^\n]* written by spn"),
     (OutputKind.PAGE, rb'<!doctype html><html lang="en"><head>.{,400}"Content-Security-Policy"'),
@@ -45,11 +48,10 @@ _SIGNATURES = (
     (OutputKind.RESULT, rb'\{\n  ".*("half_width": [^\n]*\n +"low"|\n  "growing_places"): '),
     (OutputKind.RESULT, rb'\{\n  "summary": .*\n  "over": '),
     (OutputKind.RESULT, rb"% Compile this file alone, or \\input"),
-    (OutputKind.PICTURE, rb"\x89PNG|%PDF-[\d.]+\n%\xac\xdc"),  # the latter from Matplotlib
-    (OutputKind.PICTURE, rb'<svg [^>]*class="spn-net|<\?xml.{,2000}<dc:title>Matplotlib'),
+    (OutputKind.PICTURE, rb'<svg [^>]*class="spn-net'),
     (OutputKind.PICTURE, rb"% \\usepackage.*\\definecolor\{spn"),
-    (OutputKind.PICTURE, rb"digraph [^\n]*\n\tgraph \[bgcolor="),
-    (OutputKind.PICTURE, rb"flowchart \w+\n.*\bn0\b"),
+    (OutputKind.PICTURE, rb"digraph [^\n]*\n\tgraph \[bgcolor=.*\n\tedge \[arrowsize=0.7 color="),
+    (OutputKind.PICTURE, rb"flowchart LR\n.*\n  classDef place fill:#"),
     (OutputKind.EXPORT, rb'<\?xml[^\n]*\n<pnml [^\n]*\n  <net id="net" .*\n    <page id="page">'),
     (OutputKind.EXPORT, rb'<\?xml[^\n]*"no"\?>\n<project [^\n]*\n  <gspn name="[^"]*">\n'),
     (OutputKind.EXPORT, rb'\{\n "jani-version": 1,\n "name"'),
@@ -62,29 +64,41 @@ _SIGNATURES = (
 def find_kind(path: Path) -> OutputKind | None:
     """Return the kind of output that a file is, or None if it is somebody's own work."""
     try:
+        if _read_creator(path) in (DIAGRAM_CREATOR, PLOT_CREATOR):
+            return OutputKind.PICTURE
         head = _read_head(path).replace(b"\r\n", b"\n")
         kind = next((k for k, start in _SIGNATURES if re.match(start, head, re.DOTALL)), None)
         # Other outputs may quote a seal, as a report does with the text of its model.
-        if kind in (None, OutputKind.EXPORT) and _find_seal(path):
-            return (kind or OutputKind.TEXT) if read_seal(path) else None
-        return kind
+        if kind not in (None, OutputKind.EXPORT, OutputKind.PICTURE) or not _find_seal(path):
+            return kind
+        if not read_seal(path):
+            return None
+        return OutputKind.PICTURE if head.startswith(b"flowchart ") else kind or OutputKind.TEXT
     except OSError, EOFError, ImportError, ValueError, zlib.error:
         return None
 
 
-def may_be_result(path: Path) -> bool:
-    """Return whether a text could hold just a result, which the same result would replace safely."""
-    return path.is_file() and bool(_RESULT_TEXT.search(_read_head(path)))
+def is_plot(path: Path) -> bool:
+    """Return whether a file is a plot from spn, as opposed to a diagram or any other file."""
+    return path.is_file() and _read_creator(path) == PLOT_CREATOR
 
 
-def is_diagram(path: Path) -> bool:
-    """Return whether a file is a diagram of a net from spn, rather than just any picture."""
-    if find_kind(path) is not OutputKind.PICTURE:
-        return False
-    content = path.read_bytes()
-    if content.startswith((b"\x89PNG", b"%PDF")):
-        return b"tEXtSoftware\0spn" in content or b"/Creator (spn)" in content
-    return not content.startswith(b"<?xml")
+def _read_creator(path: Path) -> str:
+    """Return the creator in the metadata of a picture, if no other program has saved it since."""
+    with path.open("rb") as file:
+        content = file.read(HEAD)
+        if content.startswith(b"\x89PNG"):  # A chunk follows its length, and precedes its CRC.
+            chunk = re.search(rb"\0\0\0(.)tEXtSoftware\0", content, re.DOTALL)
+            name = content[chunk.end() : chunk.start() + 8 + chunk[1][0]] if chunk else b""
+            return name.decode("latin-1")
+        if content.startswith(_MATPLOTLIB_PDF):
+            content += file.read()
+            # A viewer appends its annotations, with another end mark.
+            names = re.findall(rb"/Creator \((.*?)\)", content) * (content.count(b"%%EOF") == 1)
+        else:
+            pattern = rb"\A<\?xml [^>]*>\s*<!DOCTYPE svg .{,2000}?<cc:Agent>\s*<dc:title>(.*?)<"
+            names = re.findall(pattern, content, re.DOTALL)
+    return str(names[-1].decode("latin-1")) if names else ""
 
 
 def _read_head(path: Path) -> bytes:

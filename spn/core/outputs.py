@@ -8,15 +8,27 @@ import tempfile
 import threading
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
+from contextvars import ContextVar
 from pathlib import Path
 from typing import Any
 
 from spn.core.errors import DataError, SpnError, make_error
-from spn.core.files import StrPath, was_read
-from spn.core.output_kinds import OutputKind, checksum, find_kind, may_be_result, read_seal
+from spn.core.files import StrPath, was_ever_read, was_read
+from spn.core.output_kinds import OutputKind, checksum, find_kind, read_seal
 
 STREAMS = ("/dev/std", "/dev/fd/")  # These look like files if the shell has redirected them.
-KEEP_ADVICE = "give another path, or delete the file if you no longer need it"
+KEEP_ADVICE = "give another path, or replace the file with --force (in Python, force=True)"
+_forced: ContextVar[bool] = ContextVar("forced", default=False)
+
+
+@contextmanager
+def forcing(force: bool) -> Iterator[None]:
+    """If `force` is set, let the outputs of a block replace any file that is not an input."""
+    token = _forced.set(force or _forced.get())
+    try:
+        yield
+    finally:
+        _forced.reset(token)
 
 
 def check_output(path: StrPath, kind: OutputKind | None = None) -> None:
@@ -31,28 +43,38 @@ def check_output(path: StrPath, kind: OutputKind | None = None) -> None:
         raise _write_error(path, f"there is no folder {target.parent}")
     if not os.access(target if target.exists() else target.parent, os.W_OK):
         raise _write_error(path, "permission denied")
-    if kind and _has_content(target):
-        _check_unread(target)
-        if find_kind(target) is not kind:
-            raise _write_error(path, f"it exists, and is not {kind}", KEEP_ADVICE)
+    if kind:
+        check_unread(target)
+    if kind and has_content(target) and find_kind(target) is not kind:
+        _require_force(target, f"it exists, and is not {kind}")
 
 
-def check_text_output(path: StrPath) -> None:
-    """Call :func:`check_output` for a sealed text, as far as that is possible without its content."""
-    check_output(path, None if may_be_result(Path(path)) else OutputKind.TEXT)
+def check_unread(path: Path) -> None:
+    """Raise DataError if an output would replace a file that the command has read."""
+    if has_content(path) and was_read(path):
+        raise _write_error(path, "it is an input of this command")
 
 
-def _has_content(path: Path) -> bool:
+def _require_force(path: Path, reason: str) -> None:
+    if was_ever_read(path):  # In Python, a model or a result can outlive the call that read it.
+        raise _write_error(path, f"{reason}, and it has been read as an input")
+    if not _forced.get():
+        raise _write_error(path, reason, KEEP_ADVICE)
+
+
+def protect_from_partial(path: StrPath) -> None:
+    """Raise KeyboardInterrupt if the part of an output from before Ctrl-C would replace a file."""
+    if has_content(Path(path)):
+        raise KeyboardInterrupt(f"{path} is unchanged")
+
+
+def has_content(path: Path) -> bool:
+    """Return whether writing to a path would replace anything."""
     return not _is_stream(path) and path.is_file() and path.stat().st_size > 0
 
 
 def _is_stream(path: Path) -> bool:
     return str(path).startswith(STREAMS) or (path.exists() and not path.is_file())
-
-
-def _check_unread(path: Path) -> None:
-    if was_read(path):
-        raise _write_error(path, "it is an input of this command")
 
 
 def _write_error(path: StrPath, reason: object, help: str = "give another path") -> SpnError:
@@ -62,19 +84,19 @@ def _write_error(path: StrPath, reason: object, help: str = "give another path")
 def write(content: bytes, path: StrPath, companions: Mapping[Path, str] | None = None) -> None:
     """Write an output and the `companions` that belong beside it: all of them, or none.
 
-    Raises DataError (E0914) if that fails, or if a file would be lost that is an input or is not an
-    earlier output of the same kind.
+    Raises DataError (E0914) if that fails, or if a file would be lost that is an input or, without
+    :func:`forcing`, is not an earlier output of the same kind.
     """
     target = Path(path)
     with ExitStack() as stack:
         draft = stack.enter_context(create_output(target))
         draft.write_bytes(content)
-        if _has_content(target):
-            _check_unread(target)
+        if has_content(target):
+            check_unread(target)
             if not _is_start(target, content):
                 check_output(target, find_kind(draft) or OutputKind.RESULT)
         for file, text in (companions or {}).items():
-            if not _has_content(file) or _check_companion(file, text.encode(), target):
+            if not has_content(file) or _check_companion(file, text.encode(), target):
                 stack.enter_context(create_output(file)).write_bytes(text.encode())
 
 
@@ -88,7 +110,7 @@ def _check_companion(file: Path, content: bytes, main: Path) -> bool:
     earlier = file.read_bytes()
     if earlier == content:
         return False
-    _check_unread(file)
+    check_unread(file)
     if checksums := read_seal(main):
         is_unchanged = checksum(earlier) in checksums
     else:  # The formats of Markov chains have no comments. Their main file is written last.
@@ -98,8 +120,9 @@ def _check_companion(file: Path, content: bytes, main: Path) -> bool:
             for chain in chains
         )
     if not is_unchanged:
-        reason = f"it belongs beside {main.name}, but a different file of that name exists"
-        raise _write_error(file, reason, f"move or delete {file.name}, or give another output")
+        _require_force(
+            file, f"it belongs beside {main.name}, but a different file of that name exists"
+        )
     return True
 
 

@@ -8,6 +8,7 @@ from spn.core.errors import ModelError, closest_match, make_error
 from spn.core.figure import NetPoints
 from spn.core.files import StrPath
 from spn.core.model import Model
+from spn.core.output_kinds import OutputKind
 from spn.core.source import Source
 from spn.io.definitions import ModelText
 from spn.io.files import Files
@@ -40,6 +41,15 @@ def unroll_model(what: StrPath | Source, /, *, params: Params | None = None) -> 
     """Return the original source and a version with components, loops and parameters expanded."""
     source, base, name = open_source(what)
     return source, model_text(ModelText.check(parse_text(source), name, base, params or {}).build())
+
+
+def export_kind(to: str, path: str) -> OutputKind | None:
+    """Return the kind of file that an export is, or None if its format is unknown."""
+    target = target_of(to, path)
+    key = target.key if target else to or Path(path).suffix[1:]
+    if key in (LANGUAGE, "prism"):  # These are recognised by their seal alone.
+        return OutputKind.TEXT
+    return OutputKind.EXPORT if target else None
 
 
 def serialize_model(

@@ -22,7 +22,7 @@ from spn.core.keywords import strict_keywords
 from spn.core.model import Model, validate_model
 from spn.core.net.model import Marking, Net
 from spn.core.output_kinds import OutputKind
-from spn.core.outputs import create_output
+from spn.core.outputs import create_output, forcing, protect_from_partial
 from spn.io.loading import ModelSource, load_if_path
 from spn.routes.open_questions import require_answers
 from spn.simulation.control import Control, SimulationStoppedError
@@ -63,6 +63,8 @@ class History:
         None if the trajectory was read from a file.
     unitless : bool
         Whether the model has no units.
+    interrupted : bool
+        Whether Ctrl-C ended the run.
     """
 
     model: str
@@ -76,6 +78,7 @@ class History:
     ending: StopReason
     seed: int | None
     unitless: bool = False
+    interrupted: bool = False
 
     def __repr__(self) -> str:
         return f"history of {self.model}: {len(self.times):,} firings up to {self.time:g} s" + (
@@ -218,9 +221,12 @@ def path(
     control = Control(n_jobs=1, max_seconds=max_seconds, max_firings=max_firings)
     follower = _Recorder(model, float(horizon), seed, control, engine)
     chunks: list[_Chunk] = []
-    with suppress(SimulationStoppedError, KeyboardInterrupt):
-        for chunk in follower.chunks(max_firings):
-            chunks.append(chunk)
+    try:
+        with suppress(SimulationStoppedError):
+            for chunk in follower.chunks(max_firings):
+                chunks.append(chunk)
+    except KeyboardInterrupt:
+        control.interrupt()
     count = len(model.net.places)
     return History(
         model=model.name,
@@ -236,6 +242,7 @@ def path(
         time=follower.engine.time,
         ending=follower.ending,
         seed=seed,
+        interrupted=control.interrupted,
     )
 
 
@@ -326,7 +333,7 @@ SINKS: dict[str, type[_Csv | _Parquet]] = {".csv": _Csv, ".parquet": _Parquet}
 
 
 @strict_keywords
-def write_path(
+def write_path(  # noqa: PLR0913
     model: Model,
     file: StrPath,
     horizon: float,
@@ -335,6 +342,7 @@ def write_path(
     max_firings: float = math.inf,
     max_seconds: float = 60.0,
     engine: EngineChoice = "auto",
+    force: bool = False,
 ) -> Written:
     """Simulate one trajectory and stream its firings to a file.
 
@@ -346,7 +354,10 @@ def write_path(
         A ``.csv`` or ``.parquet`` file. Its columns are ``time`` in seconds, ``transition`` and the
         tokens of each place after the firing. The first row is the initial marking.
     horizon, seed, max_firings, max_seconds, engine
-        See :func:`spn.path`. After a limit or Ctrl-C the file holds the firings so far.
+        See :func:`spn.path`. After a limit or Ctrl-C the file holds the firings so far. If there is
+        an earlier file, Ctrl-C leaves it unchanged and raises KeyboardInterrupt.
+    force : bool, default False
+        Replace the file even if it is not an earlier output of this kind. An input is never replaced.
 
     Returns
     -------
@@ -374,7 +385,7 @@ def write_path(
     firings = 0
     stopped = ""
     failure = None
-    with create_output(target, OutputKind.TRAJECTORY) as draft:
+    with forcing(force), create_output(target, OutputKind.TRAJECTORY) as draft:
         sink = kind(draft, model.net, follower.initial)
         try:
             for chunk in follower.chunks(max_firings):
@@ -389,6 +400,8 @@ def write_path(
             failure = error
         finally:
             sink.close()
+        if control.interrupted:
+            protect_from_partial(target)
     if failure:
         raise failure
     return Written(

@@ -31,7 +31,7 @@ from spn.core.net.arms import group_alternatives
 from spn.core.net.model import Net, Timed, transition_index
 from spn.core.net.names import list_statements
 from spn.core.output_kinds import OutputKind
-from spn.core.outputs import create_output
+from spn.core.outputs import create_output, forcing, protect_from_partial
 from spn.routes.open_questions import require_answers
 from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.compiled import CompiledTrajectory
@@ -334,7 +334,7 @@ class _File:
 
 
 @strict_keywords
-def write_timeline(
+def write_timeline(  # noqa: PLR0913
     model: Model,
     file: StrPath,
     horizon: float,
@@ -343,6 +343,7 @@ def write_timeline(
     step: str | None = None,
     max_firings: float = 1e6,
     max_seconds: float = 60.0,
+    force: bool = False,
 ) -> Written:
     """Simulate one run and write it as a trace for Perfetto or :func:`spn.read_trace`.
 
@@ -360,7 +361,10 @@ def write_timeline(
         The transition or throughput measure that completes a step. The default is the first measure
         that consists of throughputs only.
     max_firings, max_seconds : float
-        Limits that end the run early. The file is still valid, as it is after Ctrl-C.
+        Limits that end the run early. The file is still valid, as it is after Ctrl-C. If there is an
+        earlier file, Ctrl-C leaves it unchanged and raises KeyboardInterrupt.
+    force : bool, default False
+        Replace the file even if it is not an earlier output of this kind. An input is never replaced.
 
     Returns
     -------
@@ -396,13 +400,15 @@ def write_timeline(
     named = list(dict.fromkeys(tracks.statements.get(name, name) for name in steps))
     about = {"writer": TIMELINE, "model": model.name, "seed": seed, "steps": named}
     failure = None
-    with create_output(target, OutputKind.TIMELINE) as draft:
+    with forcing(force), create_output(target, OutputKind.TIMELINE) as draft:
         try:
             ending, stopped = _write_events(
                 _File(draft, about), simulator, engine, horizon, max_firings
             )
         except SpnError as error:  # The events so far show how the model came to fail.
             failure = error
+        if control.interrupted:
+            protect_from_partial(target)
     if failure:
         raise failure
     notes = [stopped] if stopped else []

@@ -8,13 +8,14 @@ from typing import Final
 
 from spn.core.errors import AnalysisError, Diagnostic
 from spn.core.figure import NetPoints, Point
-from spn.core.files import StrPath
+from spn.core.files import StrPath, record_reads
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model, check_overrides
 from spn.core.net.arms import group_alternatives
 from spn.core.net.model import Timed
+from spn.core.outputs import check_output, forcing
 from spn.io.loading import ModelSource, load_if_path
-from spn.io.writing import serialize_model
+from spn.io.writing import export_kind, serialize_model
 lazy from spn.viz.diagram.draw import draw
 lazy from spn.viz.diagram.layout import sample_spline
 lazy from spn.viz.diagram.scene import ShapeGroup, Spline
@@ -62,7 +63,7 @@ def _find_bends(points: Sequence[Point]) -> list[Point]:
 
 @strict_keywords
 def export(
-    model: ModelSource, path: StrPath, /, *, to: str = "", lossy: bool = False
+    model: ModelSource, path: StrPath, /, *, to: str = "", lossy: bool = False, force: bool = False
 ) -> tuple[Diagnostic, ...]:
     """Write a model in another format.
 
@@ -78,6 +79,8 @@ def export(
         Output format; by default inferred from the suffix.
     lossy : bool, default False
         Leave out timing that the format cannot express, with a warning instead of an error.
+    force : bool, default False
+        Replace the file even if it is not an earlier output of this kind. An input is never replaced.
 
     Returns
     -------
@@ -97,7 +100,9 @@ def export(
     >>> len(spn.load("queue.pnml").net.places)
     2
     """
-    model = load_if_path(model)
-    exported = serialize_model(model, to, os.fspath(path), lossy=lossy, locate=find_points)
-    exported.save(Path(path))
+    with forcing(force), record_reads():
+        model = load_if_path(model)
+        check_output(path, export_kind(to, os.fspath(path)))
+        exported = serialize_model(model, to, os.fspath(path), lossy=lossy, locate=find_points)
+        exported.save(Path(path))
     return (*check_overrides(model).warnings, *exported.warnings)

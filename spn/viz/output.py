@@ -7,7 +7,7 @@ from spn.core.display import format_json
 from spn.core.errors import ModelError, make_error
 from spn.core.files import StrPath
 from spn.core.output_kinds import OutputKind, seal
-from spn.core.outputs import check_output, check_text_output, write
+from spn.core.outputs import check_output, forcing, write
 from spn.core.result import Result
 from spn.io.loading import ModelSource, load_if_path
 lazy from spn.core.result_table import ResultTable
@@ -21,22 +21,24 @@ IMAGE_FORMATS = ("svg", "png", "pdf")
 _KINDS = {
     **dict.fromkeys(("json", "csv", "tex"), OutputKind.RESULT),
     **dict.fromkeys(IMAGE_FORMATS, OutputKind.PICTURE),
+    **dict.fromkeys(("txt", "md"), OutputKind.TEXT),
     "html": OutputKind.PAGE,
 }
 
 
 def output_format(path: StrPath, *, plottable: bool = True) -> str:
-    """Return the format of an output file, after checking that it can be written."""
+    """Return the format of an output file, or raise ModelError if a result has no such form."""
     formats = DOCUMENT_FORMATS + IMAGE_FORMATS if plottable else DOCUMENT_FORMATS
     suffix = Path(path).suffix.lower().removeprefix(".")
     if suffix not in formats:
         message = f"cannot write this result as {path}"
         raise make_error(ModelError, "E0913", message, help=f"formats: {', '.join(formats)}")
-    if suffix in _KINDS:
-        check_output(path, _KINDS[suffix])
-    else:
-        check_text_output(path)
     return suffix
+
+
+def output_kind(path: StrPath) -> OutputKind:
+    """Return the kind of file that a result becomes under a name."""
+    return _KINDS[output_format(path)]
 
 
 def save(
@@ -45,6 +47,7 @@ def save(
     *,
     models: Sequence[ModelSource] = (),
     command: str = "",
+    force: bool = False,
 ) -> None:
     """Write a result as data, a plot or a self-contained HTML report.
 
@@ -59,6 +62,8 @@ def save(
         Models whose diagram, parameters and source a report includes.
     command : str, optional
         The command that reproduces a report or a LaTeX table.
+    force : bool, default False
+        Replace the file even if it is not an earlier output of this kind. An input is never replaced.
 
     Raises
     ------
@@ -72,10 +77,12 @@ def save(
     >>> spn.save(result, "queue.json")
     """
     form = output_format(path, plottable=isinstance(result, ResultTable))
+    with forcing(force):
+        check_output(path, _KINDS[form])
     match form:
         case "svg" | "png" | "pdf":
             assert isinstance(result, ResultTable)
-            plot(result, path)
+            plot(result, path, force=force)
             return
         case "html":
             text = _format_report(result, models, command)
@@ -89,7 +96,8 @@ def save(
             text = result.to_latex(command, Path(path).stem) + "\n"
         case _:
             text = seal(f"{result}\n")
-    write(text.encode(), path)
+    with forcing(force):
+        write(text.encode(), path)
 
 
 def _format_report(

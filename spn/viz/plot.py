@@ -40,7 +40,7 @@ from spn.core.formatting import common_unit, label_with_unit, number
 from spn.core.immutable import immutable
 from spn.core.keywords import list_names
 from spn.core.note import GROWTH_KINDS
-from spn.core.outputs import write
+from spn.core.outputs import forcing, write
 from spn.core.result import MIN_SHORTFALL, ROUGH_DIGITS, Estimate
 from spn.core.result_table import MODEL, ResultTable, Row
 from spn.viz.chart import NO_RESULT, Axis, Chart, Series
@@ -111,12 +111,14 @@ class Plot:
             return figure_bytes(self.figure, form)
         return render_charts(self.charts, form, self.title)
 
-    def save(self, path: StrPath, form: str | None = None) -> None:
+    def save(self, path: StrPath, form: str | None = None, *, force: bool = False) -> None:
         """Write the figure in the format ``form``, by default that of the file suffix.
 
         Raises ModelError for an unknown format and DataError if the file cannot be written.
+        ``force`` is as for :func:`spn.plot`.
         """
-        write(self.render(choose_format(path, form, FORMATS)), path)
+        with forcing(force):
+            write(self.render(choose_format(path, form, FORMATS)), path)
 
     def __repr__(self) -> str:
         return f"Plot({self.title or ', '.join(chart.title for chart in self.charts)})"
@@ -127,7 +129,7 @@ class Plot:
         return self.render("svg").decode()
 
 
-def plot(
+def plot(  # noqa: PLR0913
     table: ResultTable | History,
     path: StrPath | None = None,
     *,
@@ -136,6 +138,7 @@ def plot(
     measured: Measurements = (),
     title: str = "",
     ax: Axes | Iterable[Axes] | None = None,
+    force: bool = False,
 ) -> Plot:
     """Plot measures against a coordinate, with one line per combination of the others.
 
@@ -166,6 +169,8 @@ def plot(
         that calls the results partial.
     ax : matplotlib.axes.Axes or array of them, optional
         Where to draw, one for each panel. By default a new figure is made, without pyplot.
+    force : bool, default False
+        Replace the file even if it is not an earlier output of this kind. An input is never replaced.
 
     Returns
     -------
@@ -202,7 +207,7 @@ def plot(
         raise make_error(AnalysisError, "E0705", "there is no measure to plot")
     figure = Plot(charts, title) if ax is None else _plot_on_axes(charts, title, ax)
     if path is not None:
-        figure.save(path)
+        figure.save(path, force=force)
     return figure
 
 

@@ -30,6 +30,7 @@ lazy from matplotlib.transforms import Bbox
 
 from spn.core.arrays import Floats
 from spn.core.errors import AnalysisError, make_error
+from spn.core.output_kinds import PLOT_CREATOR
 from spn.viz.chart import Axis, Chart, Series
 from spn.viz.fonts import families
 from spn.viz.legends import (
@@ -142,11 +143,15 @@ def _size(charts: Sequence[Chart]) -> tuple[float, float]:
 
 
 def figure_bytes(figure: Figure, form: str) -> bytes:
-    """Serialise a figure without a timestamp."""
+    """Serialise a figure with its creator, but without a timestamp."""
     buffer = io.BytesIO()
-    dates = {"svg": {"Date": None}, "pdf": {"CreationDate": None}}
+    metadata = {
+        "svg": {"Creator": PLOT_CREATOR, "Date": None},
+        "pdf": {"Creator": PLOT_CREATOR, "CreationDate": None},
+        "png": {"Software": PLOT_CREATOR},
+    }
     with rc_context({"pdf.fonttype": 42}):  # TrueType, since publishers reject Type 3 fonts
-        figure.savefig(buffer, format=form, dpi=160, metadata=dates.get(form))
+        figure.savefig(buffer, format=form, dpi=160, metadata=metadata.get(form))
     return buffer.getvalue()
 
 

@@ -20,6 +20,7 @@ SOLVING = "solve compare sensitivity test"
 # The commands that print the messages of a module. The longest matching prefix applies. A message
 # that reaches other commands too must name its command, as in `spn check --explain`.
 PRINTED_BY = {
+    "core/outputs.py": "solve simulate compare sensitivity states draw play export prove trace fit predict plan",
     "sgd/planning": "plan",
     "": " ".join(COMMANDS),
     "recorder": "record",
@@ -100,7 +101,7 @@ def files(spn):
 
 
 def test_the_interface_stays_small():
-    assert len(COMMANDS) <= 20 and max(len(options(name)) for name in COMMANDS) <= 24
+    assert len(COMMANDS) <= 20 and max(len(options(name)) for name in COMMANDS) <= 25
 
 
 def messages(path):
@@ -139,7 +140,7 @@ def test_flags_in_messages_exist():
 def test_advice_does_not_spell_a_flag_as_a_keyword():
     names = "|".join({o.name for name in ("fit", "trace", "solve") for o in options(name)})
     keyword = re.compile(
-        rf"(?<![\w-])(?<!-O )(?!name|param|lossy|explain|warmup=\d, active)({names})=(?![\"'])"
+        rf"(?<![\w-])(?<!-O )(?!name|param|lossy|force|explain|warmup=\d, active)({names})=(?![\"'])"
     )
     paths = [p for p in PACKAGE.rglob("*.py") if p.parent.name != "io" and "viz" not in p.parts]
     suspects = (p for p in paths if keyword.search(p.read_text(encoding="utf-8")))
@@ -182,7 +183,7 @@ def test_every_option_is_read_or_rejected(spn, files, monkeypatch, line):
         return object.__getattribute__(self, name)
 
     monkeypatch.setattr(Command, "__getattribute__", record)
-    monkeypatch.setattr(Command, "check_outputs", lambda self: read.clear())
+    monkeypatch.setattr(Command, "check_outputs", lambda self: read.intersection_update({"force"}))
     done = spn(*words)
     assert done.code == 0, done.err
     unread = [o for o in options(words[0]) if o.name not in read]

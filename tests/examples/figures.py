@@ -38,7 +38,7 @@ def draw_timeline():
     ranks = sorted(ROOT.glob("tests/data/traces/torch_gloo/ddp_small_w2_r*"))
     prediction = spn.predict(ranks, workers=2, seed=1, explain=False)
     (section,) = list_sections(prediction)
-    Plot(section.blocks[1:2]).save(FOLDER / "timeline.svg")
+    Plot(section.blocks[1:2]).save(FOLDER / "timeline.svg", force=True)
 
 
 def capture_live_page():

@@ -1,19 +1,25 @@
 """An output replaces an earlier output of its kind, and nothing else."""
 
+import itertools
 import os
 import shutil
 import signal
 import subprocess
 import sys
 import time
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import pytest
+from matplotlib.figure import Figure
+from PIL import Image
 
 import spn
 from spn.cli.main import main
 from spn.core import files, outputs
 from spn.core.output_kinds import find_kind
+from spn.simulation.streams import Simulator
 from tests.marks import posix_only
 
 ROOT = Path(__file__).parents[2]
@@ -50,6 +56,11 @@ WRITERS = [
         f"simulate m.spn --horizon 5 --seed {{}} --path out.{x}"
         for x in ("csv", "parquet", "json", "json.gz")
     ),
+    "simulate m.spn --horizon 5 --seed {} --path out.png",
+    "states m.spn -p n={} --draw out.svg",
+    "states m.spn -p n={} --draw out.mmd",
+    "states m.spn -p n={} --draw out.dot",
+    "fit d.csv --family gamma -o out.pdf",
     "play m.spn --seed {} --firings 5 -o out.html",
     "prove m.spn -p n={} -o out.smt2",
     "trace d.csv --unit s --column duration_s -o out.csv",
@@ -86,8 +97,72 @@ def test_a_command_replaces_its_own_output_but_no_other_file(command, capsys):
         before = read_folder()
         capsys.readouterr()
         assert run(command.format(2)) == 2
-        assert f"cannot write {output}: it exists" in capsys.readouterr().err
+        printed = capsys.readouterr()
+        assert f"cannot write {output}: it exists" in printed.err and "--force" in printed.err
+        assert not printed.out and read_folder() == before
+    assert run(f"{command.format(2)} --force") == 0
+    assert find_kind(output)
+
+
+@pytest.mark.parametrize("command", [c for c in WRITERS if " m.spn" in c or " d.csv" in c])
+def test_an_output_is_refused_before_any_input_is_read(command, capsys):
+    Path("m.spn").write_text("not a model")
+    Path("d.csv").write_bytes(b"")
+    Path(command.split()[-1]).write_text(OWN_WORK["notes"])
+    assert run(command.format(2)) == 2
+    assert "E0914" in capsys.readouterr().err
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("form", ["png", "pdf", "svg"])
+def test_a_picture_from_another_program_is_kept(form):
+    Figure().savefig(path := Path(f"photo.{form}"))
+    before = read_folder()
+    assert run(f"draw m.spn -o {path}") == run(f"compare m.spn --over n=1,2 -o {path}") == 2
+    table = spn.sweep("m.spn", {"n": [1, 2]}, n_jobs=1)
+    calls = [
+        partial(spn.draw, "m.spn"),
+        partial(spn.plot, table),
+        partial(spn.save, table),
+        spn.draw("m.spn").save,
+        spn.plot(table).save,
+    ]
+    for call in calls:
+        with pytest.raises(spn.DataError, match="E0914"):
+            call(path)
         assert read_folder() == before
+        call(path, force=True)
+        assert find_kind(path)
+        path.write_bytes(before[path.name])
+
+
+@pytest.mark.heavy
+def test_a_picture_that_another_program_has_saved_again_is_kept():
+    assert run("draw m.spn -o a.png") == run("draw m.spn -o a.pdf") == 0
+    Image.open("a.png").rotate(90).save("a.png")
+    with open("a.pdf", "ab") as file:
+        file.write(b"99 0 obj << /Type /Annot >> endobj\n%%EOF\n")
+    assert run("draw m.spn -o a.png") == run("draw m.spn -o a.pdf") == 2
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        'flowchart LR\n  n0["start"]\n  n1["end"]\n  n0 --> n1\n',
+        "digraph {\n\tgraph [bgcolor=white]\n\ta -> b\n}\n",
+        "time,transition,count\n1.5,login,3\n",
+    ],
+)
+def test_a_text_that_resembles_an_output_is_not_one(text):
+    Path("mine").write_text(text)
+    assert find_kind(Path("mine")) is None
+
+
+@pytest.mark.parametrize("form", ["svg", "dot", "tikz", "mermaid"])
+def test_a_diagram_without_a_seal_is_recognised(form):
+    """Standard output gets no seal, and release 0.8.0 wrote none."""
+    Path("earlier").write_bytes(spn.draw("m.spn").render(form))
+    assert run(f"draw m.spn --unfold --format {form} -o earlier") == 0
 
 
 @pytest.mark.parametrize(
@@ -119,13 +194,92 @@ def test_an_output_of_another_kind_is_kept(first, second):
         "simulate m.spn --seed 1 --checkpoint x.json -o x.json",
     ],
 )
-def test_an_input_is_kept_even_if_it_is_an_earlier_output(command):
+@pytest.mark.parametrize("force", ["", "--force"])
+def test_an_input_is_kept_even_if_it_is_an_earlier_output(command, force):
     assert run("export m.spn -o lib.spn") == run("trace d.csv -o records.csv") == 0
     os.link("lib.spn", "second_name.spn")
     Path("top.spn").write_text('import "lib.spn"\nmeasure idle_time = E(#idle)\n')
     before = read_folder()
-    assert run(command) == 2
+    assert run(f"{command} {force}") == 2
     assert read_folder() == before
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "draw m.spn --format svg -o m.spn",
+        "solve f.spn -o d.csv",
+        "simulate f.spn --horizon 5 --path d.csv",
+        "trace d.csv -o d.csv",
+        f"{JOB} --workers 2 -o d.csv",
+        "trace run -o run/rank0.recording.json",
+        "trace run -o run/rank0.pt.trace.json.gz",
+        "simulate m.spn --checkpoint d.csv -o a.json",
+        "export q.props -o q.prism",
+    ],
+)
+def test_force_replaces_no_input(command, capsys):
+    Path("f.spn").write_text(MODEL.replace("exp(mean = 0.5 s)", 'fit("d.csv", family = "gamma")'))
+    Path("q.props").write_text(MODEL)
+    shutil.copytree(ROOT / "tests/data/traces/recording", "run")
+    before = {path: path.read_bytes() for path in Path().rglob("*.*")}
+    assert run(f"{command} --force") in (2, 3)
+    assert not capsys.readouterr().out
+    assert {path: path.read_bytes() for path in Path().rglob("*.*")} == before
+
+
+def test_force_replaces_no_file_that_python_has_read():
+    Path("f.spn").write_text(MODEL.replace("exp(mean = 0.5 s)", 'fit("d.csv", family = "exp")'))
+    model = spn.load("f.spn")
+    spn.export(model, "q.spn")
+    before = read_folder()
+    for call in (
+        lambda: spn.export(model, "f.spn", force=True),
+        lambda: spn.export("q.spn", "q.spn", force=True),
+        lambda: spn.save(spn.solve(model), "d.csv", force=True),
+    ):
+        with pytest.raises(spn.DataError, match="an input"):
+            call()
+    assert read_folder() == before
+
+
+def test_force_needs_an_output(capsys):
+    assert run("solve m.spn --force") == 3
+    assert "--force has no effect" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    "output",
+    [
+        *(f"--horizon 1e6 --path out.{x}" for x in ("csv", "parquet", "json", "json.gz")),
+        pytest.param("--horizon 1e6 --path out.svg", marks=pytest.mark.heavy),
+    ],
+)
+def test_an_interrupted_run_replaces_no_file(output, monkeypatch, capsys):
+    calls = itertools.count(1)
+    run_engine = Simulator.run
+
+    def interrupt_second_call(*arguments, **keywords):
+        if next(calls) % 2 == 0:
+            signal.raise_signal(signal.SIGINT)
+        return run_engine(*arguments, **keywords)
+
+    monkeypatch.setattr(Simulator, "run", interrupt_second_call)
+    assert run(f"simulate m.spn --seed 1 {output}") == 130
+    assert find_kind(path := Path(output.split()[-1]))  # With nothing to lose, the part is kept.
+    before = read_folder()
+    assert run(f"simulate m.spn --seed 2 {output} --force") == 130
+    assert f"{path} is unchanged" in capsys.readouterr().err
+    assert read_folder() == before
+
+
+def test_an_interrupted_result_replaces_no_file(monkeypatch):
+    assert run("simulate m.spn --seed 1 -o old.csv") == 0
+    earlier = Path("old.csv").read_bytes()
+    partial_result = replace(spn.simulate("m.spn", seed=2), details={"interrupted": True})
+    monkeypatch.setattr("spn.cli.simulate.simulate", lambda *_, **__: partial_result)
+    assert run("simulate m.spn -o old.csv -o new.csv") == 130
+    assert Path("old.csv").read_bytes() == earlier and Path("new.csv").exists()
 
 
 def test_the_data_of_a_fit_are_recorded_as_read():
@@ -146,6 +300,7 @@ def test_the_data_of_a_fit_are_recorded_as_read():
         ("export m.spn -p n={} -o q.pnml", "q.pnml"),
         ("export m.spn -p n={} -o q.pnpro", "q.pnpro"),
         ("solve m.spn -p n={} -o q.md", "q.md"),
+        *((f"draw m.spn --values -p n={{}} -o q.{x}", f"q.{x}") for x in ("dot", "tex", "mmd")),
     ],
 )
 def test_an_edited_output_is_kept(command, edited):
@@ -166,17 +321,13 @@ def test_a_file_that_was_not_named_is_kept(output, own):
     with pytest.raises(spn.SpnError, match=own):
         spn.export("m.spn", output)
     assert read_folder() == before
+    spn.export("m.spn", output, force=True)
+    assert read_folder()[own] != before[own]
 
 
 def test_both_forms_of_a_chain_can_be_exported():
     for n in (2, 3):
         assert run(f"export m.spn -p n={n} -o q.tra") == run(f"export m.spn -p n={n} -o q.mtx") == 0
-
-
-def test_notes_are_refused_before_the_work(capsys):
-    Path("notes.md").write_text("ask Kim about the switch\n")
-    assert run("solve m.spn -o notes.md") == 2
-    assert not capsys.readouterr().out
 
 
 def test_a_report_that_quotes_a_seal_is_replaced():
@@ -201,13 +352,6 @@ def test_a_seal_survives_other_line_breaks_and_is_well_formatted():
     assert run("export m.spn -o q.spn") == run("format --check q.spn") == 0
     Path("q.spn").write_bytes(Path("q.spn").read_bytes().replace(b"\n", b"\r\n"))
     assert run("export m.spn -p n=5 -o q.spn") == 0
-
-
-def test_a_text_that_holds_only_the_result_is_replaced():
-    result = spn.solve(spn.load("m.spn"))
-    Path("r.md").write_bytes(f"{result.to_markdown()}\n".encode())
-    spn.save(result, "r.md")
-    assert find_kind(Path("r.md"))
 
 
 def test_no_model_or_trace_of_the_project_counts_as_an_output():

@@ -24,7 +24,8 @@ from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model
 from spn.core.net.model import Net, count_nodes
-from spn.core.outputs import write
+from spn.core.output_kinds import OutputKind, seal
+from spn.core.outputs import check_output, forcing, write
 from spn.io.loading import ModelSource, load_if_path
 from spn.lang.source.outline import Outline
 from spn.viz.diagram.arms import declares_arms
@@ -71,6 +72,7 @@ STRETCHES: Final = (1.0, 1.4, 2.0, 2.8)  # of the gaps, tried until no labels ov
 POINTS_PER_UNIT: Final = {"cm": 72 / 2.54, "mm": 72 / 25.4, "in": 72, "pt": 1, "px": 0.75}
 MIN_WIDTH: Final = 72  # points; a smaller width has probably been given in the wrong unit
 _ALIASES: Final = {"gv": "dot", "tex": "tikz", "mmd": "mermaid"}
+_COMMENTS: Final = {"dot": "// {}", "tikz": "% {}", "mermaid": "%% {}"}  # people edit these
 # Aliases keep these imports lazy.
 type Content = Diagram | StateGraph
 type OptionalSchedule = Schedule | None
@@ -173,9 +175,15 @@ class Drawing:
                 return self.mermaid.encode()
         return to_picture(self.scene, form, theme_named(self.theme))
 
-    def save(self, path: StrPath, form: str | None = None) -> None:
-        """Write a file, by default in the format that its suffix names."""
-        write(self.render(choose_format(path, form)), path)
+    def save(self, path: StrPath, form: str | None = None, *, force: bool = False) -> None:
+        """Write a file, by default in the format that its suffix names. See :func:`spn.draw`."""
+        form = choose_format(path, form)
+        with forcing(force):
+            check_output(path, OutputKind.PICTURE)
+            content = self.render(form)
+            if form in _COMMENTS:
+                content = seal(content.decode(), _COMMENTS[form]).encode()
+            write(content, path)
 
     def __repr__(self) -> str:
         return f"Drawing({self.diagram.title})"
@@ -255,6 +263,7 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
     steady: bool = False,
     horizon: float | None = None,
     seed: int | None = None,
+    force: bool = False,
 ) -> Drawing:
     """Draw a net, a Gantt chart or a reachability graph.
 
@@ -305,6 +314,8 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
         Seconds that a Gantt chart shows. By default, eight steps of the slowest worker.
     seed : int, default 1
         Selects the step times of a Gantt chart, which are the same for all mechanisms.
+    force : bool, default False
+        Replace the file even if it is not an earlier output of this kind. An input is never replaced.
 
     Returns
     -------
@@ -316,7 +327,7 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
     ModelError
         If the format, the theme or a name in `open` is unknown.
     DataError
-        If the file cannot be written.
+        If the file cannot be written, or exists and is not a picture from spn (E0914).
     AnalysisError
         If Graphviz is unavailable, the net is too large, the options are invalid or contradict
         each other, or `route` is given for a net whose gradients reach no update.
@@ -330,6 +341,10 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
     theme_named(theme)
     require(notation in (None, "bars", "boxes"), "notation", "bars or boxes", notation)
     points = None if width is None else _parse_width(width)
+    if path is not None:
+        choose_format(path, form)
+        with forcing(force):
+            check_output(path, OutputKind.PICTURE)
     if isinstance(subject, str | os.PathLike):
         subject = load_if_path(subject)
     if isinstance(subject, Net):
@@ -364,7 +379,7 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
                 drawing = replace(drawing, schedule=schedule)
     drawing = replace(drawing, width=points)
     if path is not None:
-        drawing.save(path, form)
+        drawing.save(path, form, force=force)
     return drawing
 
 

@@ -14,6 +14,7 @@ lazy from matplotlib.font_manager import FontProperties
 lazy from matplotlib.path import Path
 lazy from matplotlib.textpath import text_to_path
 
+from spn.core.output_kinds import DIAGRAM_CREATOR
 from spn.viz.diagram.metrics import text_width
 from spn.viz.diagram.scene import (
     Circle,
@@ -56,9 +57,9 @@ def to_picture(scene: Scene, form: Literal["png", "pdf"], theme: Theme = LIGHT) 
         patch.set_linewidth(scene.scale * patch.get_linewidth())
     buffer = io.BytesIO()
     metadata = (
-        {"CreationDate": None, "Producer": None, "Creator": "spn", "Title": scene.title}
+        {"CreationDate": None, "Producer": None, "Creator": DIAGRAM_CREATOR, "Title": scene.title}
         if form == "pdf"
-        else {"Software": "spn"}
+        else {"Software": DIAGRAM_CREATOR}
     )
     # Publishers reject the Type 3 fonts that matplotlib embeds by default.
     with warnings.catch_warnings(), rc_context({"pdf.fonttype": 42}):
