@@ -1,4 +1,5 @@
-# The long statistical and scale checks, which are too slow for every push.
+# The long statistical and scale checks, which are too slow for every push, and all tests that compare
+# with an outside program.
 name: Verify
 
 on:
@@ -20,5 +21,15 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version-file: .python-version
-      - run: python -m pip install -e ".[test]"
-      - run: python -m pytest tests/verify -n auto --dist worksteal --durations=20
+      - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends lmodern texlive-latex-recommended texlive-pictures
+      - run: python -m pip install -e ".[test]" --group outside
+      - name: Fail if an outside program is missing, because its tests would be skipped
+        run: |
+          python -c "import accelerate, cvc5, deepspeed, lightning, lxml.etree, mpi4py.MPI, pm4py, simpy, stormpy, torch, transformers"
+          mpiexec --version
+          pdflatex --version
+          google-chrome --version
+      - run: python -m pytest tests/verify -n auto --dist worksteal --durations=20 -rs
+      - name: Run the other tests, of which some use Storm, SimPy, MPI, LaTeX or a browser
+        if: ${{ !cancelled() }}
+        run: python -m pytest -m "" -n auto --dist worksteal -rs
