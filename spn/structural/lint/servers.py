@@ -1,5 +1,6 @@
 """Questions about how many clocks run at once: of one transition, of twins, or on one resource."""
 
+import re
 from collections.abc import Iterator, Sequence
 
 from spn.core.distributions.deterministic import Deterministic
@@ -179,6 +180,8 @@ def ask_about_resources(net: Net) -> Iterator[Diagnostic]:
             rivals = f"the copies of {rivals}"
         inputs = ", ".join(write_relative(p, t) for p in count_inputs(t))
         own = write_relative(t.name, t)
+        if not re.fullmatch(r"\w+(\[\D.*\])?", own):  # It is quoted, or from a flat file.
+            own = "_".join(re.findall(r"\w+", own))
         yield ask(
             "W0322",
             f"{rivals} are timed, so they use the same token of {place} at the same time",
@@ -189,7 +192,10 @@ def ask_about_resources(net: Net) -> Iterator[Diagnostic]:
                 f"in_{own}`, and make that place its only input",
                 f"a token of {place} serves one job at a time",
             ),
-            (f"write `?{place}` in place of its input and output", f"{place} is only a condition")
+            (
+                f"write `?{write_relative(place, t)}` in place of its input and output",
+                f"{place} is only a condition",
+            )
             if _borrows(t, place)
             else (accept("W0322", t), f"the first to finish gets {place}"),
         )
