@@ -16,8 +16,10 @@ import spn as api
 from spn.core import resources
 from spn.io import sources
 from spn.io.stored_models import StoredModels
+from spn.sgd.mechanism import read_bundled
 from spn.simulation import corrections
 from tests.stored_commands import EXPORTS, JOURNALS, SIMULATIONS, STORED, list_values
+from tests.stored_work import JOURNALS as PLANS
 
 RELEASE = STORED / "0.8.0"
 EXPECTED = json.loads((RELEASE / "expected.json").read_text(encoding="utf-8"))
@@ -266,3 +268,17 @@ def test_a_new_parameter_without_effect_keeps_the_points(spn, monkeypatch):
     monkeypatch.setattr(corrections, "__version__", "9.0.0")
     Path("mm1k.spn").write_text(Path("mm1k.spn").read_text() + "param unused : count = 1\n")
     assert "resumed 2 of 2" in describe(api.sweep("mm1k.spn", {"room": [1, 2]}, checkpoint="run"))
+
+
+def test_a_plan_names_the_changed_file_and_its_stored_results(request):
+    """The planner needs the current models, so the copy has those and one of them changes."""
+    current = resources.folder("models")
+    library = request.getfixturevalue("library")
+    shutil.copytree(current, library.folder, dirs_exist_ok=True)
+    request.addfinalizer(read_bundled.cache_clear)
+    read_bundled.cache_clear()
+    PLANS["plan"](checkpoint="run", n_jobs=1)
+    library.upgrade()
+    library.edit("library/worker.spn", r"\Z", "place unused = 1\n")
+    text = " ".join(str(PLANS["plan"](checkpoint="run", n_jobs=1)).split())
+    assert "library/worker.spn has changed" in text and "stored results were steps =" in text

@@ -14,6 +14,7 @@ import spn
 from spn.core.immutable import ADDED
 from spn.core.provenance import canonical
 from spn.experiments import runner
+from spn.experiments.journal import Journal
 from spn.simulation import corrections, streams
 from spn.simulation.engines.compiled import CompiledTrajectory
 from tests.stored_work import (
@@ -137,12 +138,12 @@ def test_another_numpy_is_an_upgrade(tmp_path, monkeypatch):
 # --- journals -------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("kind", ["exact", "simulated", "required", "plan"])
+@pytest.mark.parametrize("kind", ["exact", "simulated", "required"])
 def test_stored_points_are_not_solved_again(kind, stored, solved):
     path = stored(f"{kind}.journal")
     table = JOURNALS[kind](checkpoint=path, n_jobs=1)
     assert not solved and path.read_bytes() == (FOLDER / path.name).read_bytes()
-    assert kind == "plan" or "resumed 2 of 2 points" in describe(table)
+    assert "resumed 2 of 2 points" in describe(table)
 
 
 def test_new_points_join_the_stored_ones(stored, solved):
@@ -153,9 +154,21 @@ def test_new_points_join_the_stored_ones(stored, solved):
     assert path.read_bytes().startswith((FOLDER / path.name).read_bytes())
 
 
-def test_labels_of_points_may_change(stored, solved):
+def test_a_stored_plan_opens(stored):
+    """Which of its points are used depends on the current planner and library."""
     path = stored("plan.journal")
+    before = path.read_bytes()
+    assert all(entry.result for entry in Journal(path, 0).entries.values())
+    JOURNALS["plan"](checkpoint=path, n_jobs=1)
+    assert path.read_bytes().startswith(before)
+
+
+def test_labels_of_points_may_change(tmp_path, solved, monkeypatch):
+    path = tmp_path / "plan.journal"
+    JOURNALS["plan"](checkpoint=path, n_jobs=1)
     path.write_text(path.read_text().replace("Effort(runs", "Work(count"))
+    monkeypatch.setattr(corrections, "__version__", "9.1.0")
+    solved.clear()
     JOURNALS["plan"](checkpoint=path, n_jobs=1)
     assert not solved
 
