@@ -28,7 +28,7 @@ class OutputKind(StrEnum):
     RESULT = "a table of results from spn"
     TEXT = "an output of spn with a matching checksum"
     EXPORT = "a net that spn has exported"
-    PICTURE = "a diagram or plot from spn"
+    PICTURE = "marked as a picture from spn"
     PAGE = "a page from spn"
     TRAJECTORY = "a simulated trajectory"
     TIMELINE = "a simulated timeline"

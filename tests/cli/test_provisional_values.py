@@ -14,11 +14,12 @@ from pathlib import Path
 
 import pytest
 
+from spn.cli import solve as solve_command
 from spn.cli import terminal
 from spn.core import budget
 from spn.core.result import Estimate
 from spn.solvers import CTMCSolver, simulation
-from spn.solvers.auto import preview, selection
+from spn.solvers.auto import preview
 
 QUEUE = """units none  place queue capacity 2000
     timed arrive : -> queue ~ exp(rate = 0.8)
@@ -114,7 +115,7 @@ def test_a_finished_measure_survives_an_interruption(spn, monkeypatch):
 
 
 def test_the_measures_survive_an_interrupted_proof(spn, monkeypatch):
-    stop_after(monkeypatch, selection, "add_properties", KeyboardInterrupt())
+    stop_after(monkeypatch, solve_command, "add_properties", KeyboardInterrupt())
     code, data = solve(spn, QUEUE + "property runs : deadlock_free")
     assert code == 130 and data["measures"]["length"]["value"] == pytest.approx(4)
     assert data["properties"] == {}
