@@ -97,6 +97,13 @@ class Note:
     shares: tuple[float, ...] = ()
     scope: str = ""
 
+    @property
+    def is_overload(self) -> bool:
+        """Whether its subjects grow without bound, now or after a burst that must come some day."""
+        return self.kind is NoteKind.NO_STEADY_STATE or (
+            self.kind is NoteKind.STORM and bool(self.subjects)
+        )
+
     @classmethod
     def from_warning(cls, warning: Diagnostic) -> Note:
         """Return the note with which a result repeats a warning about its model."""

@@ -12,7 +12,7 @@ from spn.core.expr.units import name_base_unit
 from spn.core.formatting import duration, join_names, label_with_unit, number, percent, with_unit
 from spn.core.immutable import immutable
 from spn.core.latex import ResultOrigin
-from spn.core.note import Note, NoteKind, merge_notes
+from spn.core.note import GROWTH_KINDS, Note, NoteKind, merge_notes
 from spn.core.result import Estimate, Result, describe_accuracy, value_to_json
 from spn.core.table import Align, Column, Table, width
 
@@ -90,6 +90,12 @@ class Row:
         if False in verdicts:
             return False
         return all(verdicts) or None
+
+    @property
+    def is_unstable(self) -> bool:
+        """Whether tokens piled up in some place, or the net does not recover from a long queue."""
+        kinds = *GROWTH_KINDS, NoteKind.STORM
+        return bool(self.result and any(note.kind in kinds for note in self.result.notes))
 
     def with_measures(self, measures: Mapping[str, Estimate]) -> Row:
         """Return a copy with added or replaced estimates. A failed row is unchanged."""

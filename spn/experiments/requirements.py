@@ -368,6 +368,9 @@ def _decide_finally(
     verdict = requirement.holds(result.measures, 1 if is_checked else UNCHECKED_SEPARATION)
     if verdict is not None or not any(result.measures[name].is_provisional for name in names):
         return verdict
+    overloaded = {name for note in result.notes if note.is_overload for name in note.measures}
+    if any(result.measures[name].is_provisional for name in overloaded.intersection(names)):
+        return False  # What the run has seen is no long-run value.
     choices = [_list_plausible(measure, result, model) for measure in requirement.measures]
     verdicts = {requirement.holds(dict(zip(names, x, strict=True))) for x in product(*choices)}
     return verdicts.pop() if len(verdicts) == 1 else None

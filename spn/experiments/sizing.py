@@ -2,7 +2,8 @@
 
 :mod:`spn.experiments.requirements` decides each point. No measure is assumed to be monotone, so the
 sentences here only describe the verdicts at the values that were tried. An undecided point may or
-may not meet the requirements. If that could change the answer, both candidates are named.
+may not meet the requirements. If that could change the answer, both candidates are named, unless the
+undecided one may be overloaded.
 """
 
 import math
@@ -13,7 +14,6 @@ from itertools import combinations, groupby
 from spn.core.expr.text import name as quote
 from spn.core.formatting import count, join_names, with_unit
 from spn.core.grouping import group_pairs
-from spn.core.note import GROWTH_KINDS
 from spn.core.result_table import MODEL, REQUIREMENTS, ResultTable, Row
 from spn.core.shell import join_command
 from spn.experiments.leaders import EXTREMES, leaders
@@ -63,14 +63,19 @@ def _find_answer(
         answer, sentence = _describe_curve(table, goal, sizes[0], table.rows)
         sentences = [sentence]
     else:
-        answer = list(table.rows)
-        verdict = "meets" if answer[0].meets else "may or may not meet"
-        sentences = [f"{_name_points(table, answer)} {verdict} {goal}."]
+        answer = list(filter(_is_candidate, table))
+        verdict = "meets" if table[0].meets else "may or may not meet"
+        sentences = [f"{_name_points(table, table.rows)} {verdict} {goal}."]
     if len(sizes) == 1 and table.varying == [MODEL, *sizes]:
         for others, rows in table.along(sizes[0]):
             _, sentence = _describe_curve(table, goal, sizes[0], rows)
             sentences.append(f"In {others[MODEL]}, {sentence[0].lower()}{sentence[1:]}")
     return answer, sentences
+
+
+def _is_candidate(row: Row) -> bool:
+    """Return whether a point meets the requirements, or is undecided without a sign of overload."""
+    return not row.is_unstable if row.meets is None else row.meets
 
 
 def _name_points(table: ResultTable, rows: Sequence[Row], conjunction: str = "or") -> str:
@@ -104,11 +109,7 @@ def format_measure(table: ResultTable, row: Row, name: str) -> str:
 def describe_nearest(table: ResultTable) -> str:
     """Say that no point meets the requirements, and which misses them least."""
     goal = name_requirements(table)
-    stable = [
-        row
-        for row in table
-        if row.result and all(note.kind not in GROWTH_KINDS for note in row.result.notes)
-    ]
+    stable = [row for row in table if row.result and not row.is_unstable]
     if len(table) == 1:
         opening = f"{_name_points(table, table.rows)} does not meet {goal}"
     else:
@@ -143,17 +144,16 @@ def _describe_curve(
     verdicts = [row.meets for row in rows]
     scope = f"of the {count(len(rows), 'value')} tried"
     if True not in verdicts:
-        undecided = [row for row in rows if row.meets is None]
-        if not undecided:
+        if None not in verdicts:
             return [], f"No value of {over} meets {goal}, {scope}."
-        return undecided, f"No value of {over} is known to meet {goal}."
+        return list(filter(_is_candidate, rows)), f"No value of {over} is known to meet {goal}."
     for extreme, ordered in (("smallest", rows), ("largest", rows[::-1])):
         first = next(k for k, row in enumerate(ordered) if row.meets)
         before = ordered[:first]
         after = [row.meets for row in ordered[first:]]
-        has_edge = any(row.meets is False for row in before) or (before and all(after))
+        has_edge = not all(map(_is_candidate, before)) or (before and all(after))
         if has_edge and False not in after:
-            candidates = [row for row in ordered[: first + 1] if row.meets is not False]
+            candidates = list(filter(_is_candidate, ordered[: first + 1]))
             candidates.sort(key=lambda row: row[over])
             answer = _list_values(table, over, candidates, "or")
             sentence = f"The {extreme} value of {over} that meets {goal} is {answer}, {scope}."
@@ -200,7 +200,7 @@ def _find_frontier(table: ResultTable, sizes: Sequence[str]) -> list[Row]:
         return bool(min(savings) >= 0 and max(savings) > 0)
 
     meeting = [row for row in table if row.meets]
-    candidates = (row for row in table if row.meets is not False)
+    candidates = filter(_is_candidate, table)
     return [row for row in candidates if not any(improves(rival, row) for rival in meeting)]
 
 
@@ -237,7 +237,8 @@ def _find_best(table: ResultTable, sign: int) -> list[Row]:
         is_unknown = not row.result or math.isnan(row[measure])
         return is_unknown or any(x is row for x in leaders([*best, row], measure, sign))
 
-    return [*(row for row in table if row.meets is None and may_win(row)), *best]
+    undecided = (row for row in table if row.meets is None and _is_candidate(row))
+    return [*filter(may_win, undecided), *best]
 
 
 def _describe_best(table: ResultTable, goal: str, signs: Sequence[int]) -> str:

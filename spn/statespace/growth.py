@@ -162,6 +162,7 @@ def apply_growth(result: Result, model: Model) -> Result:
         return result
     decided: dict[str, Estimate] = {}
     unknown: dict[str, Estimate] = {}
+    held = {m for n in result.notes if n.kind is NoteKind.NO_STEADY_STATE for m in n.measures}
     for measure in model.measures:
         estimate = result.measures[measure.name]
         if not (estimate.is_provisional or estimate.error == math.inf):
@@ -173,6 +174,8 @@ def apply_growth(result: Result, model: Model) -> Result:
             ):
                 limit = math.nan
             decided[measure.name] = set_limit(estimate, limit)
+        elif measure.name in held and math.isnan(estimate.value):  # No job finishes any more.
+            decided[measure.name] = estimate
         elif not math.isfinite(find_limit(measure.body, model.net, drifting) or 0):
             unknown[measure.name] = set_limit(estimate, math.nan)
     notes = [note_growth(model.net, growing, decided)] if growing else []

@@ -18,7 +18,7 @@ lazy from matplotlib.transforms import ScaledTranslation
 
 from spn.viz.chart import NO_INTERVAL, Chart, Series
 
-MISSING: Final = "x"  # marks a point without a finite value on the axis
+MISSING: Final = "_missing"  # the label of a line that marks a point without a finite value
 UNBOUNDED_FILL: Final = "bottom"  # of the marker of an estimate without an interval
 LEGEND_SIZE: Final = 9  # points
 
@@ -59,8 +59,8 @@ def _list_entries(axes: Axes, chart: Chart) -> list[tuple[Artist, str]]:
     """Return the symbols and the labels for a legend."""
     entries = list(zip(*axes.get_legend_handles_labels(), strict=True))
     symbol = partial(Line2D, [], [], color="black", linestyle="")
-    if any(line.get_marker() == MISSING for line in axes.lines):
-        entries.append((symbol(marker=MISSING), "no finite value"))
+    if any(line.get_label() == MISSING for line in axes.lines):
+        entries.append((symbol(linestyle=":"), "no finite value"))
     if any(line.get_fillstyle() == UNBOUNDED_FILL for line in axes.lines):
         entries.append((symbol(marker="o", fillstyle=UNBOUNDED_FILL), NO_INTERVAL))
     if any(s.unstable for s in chart.series):

@@ -39,7 +39,6 @@ from spn.core.files import StrPath
 from spn.core.formatting import common_unit, label_with_unit, number
 from spn.core.immutable import immutable
 from spn.core.keywords import list_names
-from spn.core.note import GROWTH_KINDS
 from spn.core.outputs import forcing, write
 from spn.core.result import MIN_SHORTFALL, ROUGH_DIGITS, Estimate
 from spn.core.result_table import MODEL, ResultTable, Row
@@ -144,7 +143,7 @@ def plot(  # noqa: PLR0913
 
     Exact values have filled markers, and estimates hollow ones with a band for their interval. The
     range in which the net has no steady state is shaded. Other points that failed or have no finite
-    value are crosses on the axis. A coordinate that is not numeric gives a bar chart.
+    value are dotted vertical lines. A coordinate that is not numeric gives a bar chart.
     Without `x`, `y` and `measured`, a prediction or a plan gives the
     chart that its command writes, a comparison of models over two parameters gives a map of the best
     one, and a comparison with ``staleness=True`` also gives the distributions. The axes use the
@@ -346,7 +345,8 @@ def _line_chart(table: ResultTable, x: str, y: str, measured: Measurements) -> C
         if rows:
             at = [row.coordinates[x] / factor for row in rows]
             line = _estimate_series(name, at, rows, y, first.unit_factor)
-            series.append(replace(line, unstable=tuple(compress(at, map(_is_unstable, rows)))))
+            unstable = tuple(compress(at, (row.is_unstable for row in rows)))
+            series.append(replace(line, unstable=unstable))
     colours = {s.name: i for i, s in enumerate(series)}
     for name, points in measured.items() if isinstance(measured, Mapping) else [("", measured)]:
         if pairs := [(a / factor, b / first.unit_factor) for a, b in points]:
@@ -383,11 +383,6 @@ def _line_chart(table: ResultTable, x: str, y: str, measured: Measurements) -> C
         series=tuple(series),
     )
     return mark_optima(table, mark_line_chart(table, chart, x, y), x, y)
-
-
-def _is_unstable(row: Row) -> bool:
-    """Return whether tokens piled up in some place, without bound or until the run ended."""
-    return bool(row.result and any(note.kind in GROWTH_KINDS for note in row.result.notes))
 
 
 def _trade_off_chart(table: ResultTable, x: str, y: str) -> Chart:

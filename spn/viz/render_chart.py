@@ -385,12 +385,8 @@ def _series(axes: Axes, s: Series, i: int, pattern: int) -> None:
 
 def _shade_unstable(axes: Axes, s: Series, colour: str) -> None:
     """Shade each point without a steady state, up to halfway to its neighbours."""
-    # The hatching tells this range from the band of an interval.
-    style: dict[str, Any] = {
-        "facecolor": to_rgba(colour, 0.06),
-        "edgecolor": to_rgba(colour, 0.4),
-        "hatch": "//",
-    }
+    # The hatching tells this range from the band of an interval. In SVG, a faint fill would fade it.
+    style: dict[str, Any] = {"fill": False, "edgecolor": to_rgba(colour, 0.5), "hatch": "//"}
     edges = [(a + b) / 2 for a, b in pairwise(s.x[:1] + s.x + s.x[-1:])]
     if len(s.x) == 1:  # A sweep may have been interrupted after its first point.
         edges = [0.95 * s.x[0], 1.05 * s.x[0]]
@@ -401,17 +397,10 @@ def _shade_unstable(axes: Axes, s: Series, colour: str) -> None:
 
 def _markers(axes: Axes, s: Series, colour: str, marker: str) -> None:
     """Mark exact values, estimates and missing values."""
-    missing = [x for x, y in zip(s.x, s.y, strict=True) if math.isnan(y) and x not in s.unstable]
-    if missing:  # an empty unclipped line would collapse the layout
-        axes.plot(
-            missing,
-            [0.0] * len(missing),
-            MISSING,
-            color=colour,
-            transform=axes.get_xaxis_transform(),
-            clip_on=False,
-            zorder=4,
-        )
+    for at, value in zip(s.x, s.y, strict=True):
+        if math.isnan(value) and at not in s.unstable and math.isfinite(at):
+            # A marker at any height, even on the axis, would be read as a value.
+            axes.axvline(at, color=colour, linestyle=":", linewidth=1.2, label=MISSING)
     x, y = np.array([s.x, s.y])
     is_unbounded = np.array([s.is_unbounded(i) for i in range(len(x))], dtype=bool)
     is_estimate = np.array([s.estimated(i) for i in range(len(x))], dtype=bool) & ~is_unbounded

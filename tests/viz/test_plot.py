@@ -34,6 +34,15 @@ def served(load: float) -> float:
     return load * (1 + load) / (1 + load + load**2)
 
 
+def test_a_missing_point_is_drawn_at_no_height() -> None:
+    curve = Series(name="", x=(1.0, 2.0, 3.0), y=(5.0, math.nan, 6.0))
+    chart = Chart(title="y", x=Axis(title="x"), y=Axis(title="y", low=0.0), series=(curve,))
+    with open_figure([chart], "") as figure:
+        (mark,) = (line for line in figure.axes[0].lines if set(line.get_xdata()) == {2})
+    assert (list(mark.get_ydata()), mark.get_marker()) == ([0, 1], "None")
+    assert b"no finite value" in Plot((chart,)).render()
+
+
 def test_sweep_has_one_chart_per_measure() -> None:
     charts = spn.plot(spn.sweep(spn.parse(QUEUE + SWEEP))).charts
     assert [c.y.title for c in charts] == ["served [1/s]", "full"]

@@ -19,12 +19,15 @@ from spn.core.expr.symbols import UnsupportedError
 from spn.core.measure import Delay, FiringRate, Reward
 from spn.core.model import Model
 from spn.core.note import Note
+from spn.core.provenance import provenance
+from spn.core.result import Estimate, Result
 from spn.routes.jobs.delays import explain_ambiguity, note_exits
 from spn.routes.jobs.route import JobRoute, find_job_route
 from spn.simulation.control import Control
 from spn.simulation.engines.compiled import LOGGED_FIRINGS
 from spn.simulation.engines.jobs import JobTracker
 from spn.simulation.engines.protocol import StopReason
+from spn.simulation.estimators.assessment import MAX_GROWTH
 from spn.simulation.estimators.base import Estimation, StoppingRule
 from spn.simulation.estimators.batch_means import (
     BATCHES,
@@ -34,6 +37,7 @@ from spn.simulation.estimators.batch_means import (
     NotErgodicError,
 )
 from spn.simulation.estimators.constants import ConstantRewards
+from spn.simulation.estimators.convergence.facts import NetFacts
 from spn.simulation.estimators.delay_quantiles import (
     estimate_quantile,
     list_quantiles,
@@ -41,13 +45,19 @@ from spn.simulation.estimators.delay_quantiles import (
 )
 from spn.simulation.estimators.intervals import unobserved_probability_bound
 from spn.simulation.estimators.samples import Outcome, Sample
+from spn.simulation.estimators.stalls import OverloadError, check_stall
 from spn.simulation.options import SimulationOptions
 from spn.simulation.record import observe, read_controls
 from spn.simulation.streams import CHUNK, EngineChoice, Simulator, Stream, generator
+from spn.statespace.growth import note_growth
 
 # Delays per batch from which quantiles are estimated. Four runs of up to 128 batches then keep at
 # most 8 million, in 64 MiB.
 MAX_KEPT = 16_384
+# A run pauses for a diagnosis if one batch adds this many firings and this share to it. That is at
+# least 16 usual batches. Both values are judgements, and a false alarm costs only a short trial.
+STALL_FIRINGS = 50_000
+STALL_SHARE = 0.25
 
 
 class TokenStream(Stream):
@@ -71,9 +81,19 @@ class TokenStream(Stream):
         self.times: list[Floats] = []  # of each batch
         self.pending: Floats = np.zeros(0)  # delays that are not yet in a batch
         self._rng = np.random.default_rng(number)
+        self.stalls_at: float = STALL_FIRINGS
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether the current batch takes so long that jobs may have stopped finishing."""
+        return self.firings >= self.stalls_at and len(self.pending) < self.batch
+
+    def is_short_of(self, count: int) -> bool:
+        """Return whether the run has fewer than ``count`` batches, and is not absorbed or stalled."""
+        return super().is_short_of(count) and not self.is_stalled
 
     def extend(self, count: int, *, simulate: bool = True) -> None:
-        """Run until there are ``count`` batches, the net is absorbed or no firings are left."""
+        """Run until there are ``count`` batches, the run cannot go on or no firings are left."""
         while simulate and self.can_extend(count):
             if len(self.pending) < self.batch:
                 self._advance()
@@ -84,6 +104,7 @@ class TokenStream(Stream):
             self.times.append(self._thin(times))
             self.controls.append(read_controls(self.engine))
             self.log.record(observe(self.engine))
+            self.stalls_at = max(self.stalls_at, (1 + STALL_SHARE) * self.firings + STALL_FIRINGS)
 
     def _advance(self) -> None:
         """Fire about as often as is needed to fill the batch, and collect the delays."""
@@ -120,7 +141,9 @@ class TokenBatches(Batches):
         simulator: Simulator,
         route: JobRoute,
         summarise: ArrayFunction,
+        facts: NetFacts,
     ) -> None:
+        self._check_stall = partial(check_stall, facts, route, control=simulator.control)
         batch = FIRST_BATCH
         if any(count != ONE for t in route.starts for count in route.arcs[t].outputs.values()):
             # Tokens that arrive together are one observation, so a batch needs many such groups.
@@ -134,6 +157,15 @@ class TokenBatches(Batches):
         self.pooled: list[list[Floats]] = []
         self.pooled_controls: Floats | None = None
         super().__init__(simulator, None, self.token_streams)
+
+    def extend(self) -> None:
+        """Simulate the planned batches, or raise OverloadError if jobs have stopped finishing."""
+        super().extend()
+        while stalled := [s for s in self.token_streams if s.is_stalled]:
+            self._check_stall(stalled[0].engine.marking)
+            for stream in stalled:
+                stream.stalls_at = MAX_GROWTH * stream.firings
+            super().extend()
 
     def sample(self) -> Sample | None:
         """Also store in ``pooled`` the delays of the sample, by run and batch, and their controls."""
@@ -205,6 +237,38 @@ class TokenDelayEstimation(Estimation):
                 span=self._first_delay().span,
             )
 
+    def result(self) -> Result:
+        """Return the estimates, which are unknown if an overload keeps the jobs from finishing."""
+        try:
+            return super().result()
+        except OverloadError as overload:
+            unknown = Estimate(
+                value=math.nan,
+                kind="statistical",
+                confidence=self.options.confidence,
+                is_provisional=True,
+            )
+            estimates = {
+                m.name: replace(unknown, unit=m.unit, unit_factor=float(m.unit_factor))
+                for m in self.model.measures
+            }
+            return Result(
+                method="simulate",
+                reason=self.reason,
+                measures=estimates,
+                converged=False,
+                details={
+                    "simulated_time": sum(s.engine.time for s in self.runs.token_streams),
+                    "firings": self.control.firings,
+                    "replications": STREAMS,
+                    "batches": 0,
+                    "interrupted": False,
+                },
+                notes=(note_growth(self.model.net, overload.places, estimates),),
+                seconds=self.control.seconds(),
+                provenance=provenance(self.model, self._recorded_options(), self.options.seed),
+            )
+
     def _first_delay(self) -> Delay:
         return self._delays()[0]
 
@@ -231,7 +295,7 @@ class TokenDelayEstimation(Estimation):
                 "token delays, by equal-sized batches of tokens from independent long runs"
             )
             self._use_controls()
-            self.runs = TokenBatches(self.simulator, self.route, summarise)
+            self.runs = TokenBatches(self.simulator, self.route, summarise, self.facts)
             return self._collect(self.runs)
         except NotErgodicError as error:
             raise make_error(

@@ -1,5 +1,7 @@
 """The calm before a retry storm is not reported as the long run."""
 
+import math
+
 import pytest
 
 import spn
@@ -17,6 +19,7 @@ SERVICE = """units none
     timed retry[k in 1..2] : pausing[k] -> request[k + 1] ~ uniform(0, 2^k / 4) servers inf
     immediate exhausted : pausing[3] ->
     measure goodput = throughput(reply)"""
+P90 = "p90 = quantile(0.9, time from arrive to reply)"
 THRASHING = """units none  place q
     timed arrive : -> q ~ exp(rate = 0.4)
     timed serve : q -> ~ lognormal(mean = 1, cv = 1) speed 1 / (1 + (#q / 30)^2)
@@ -62,7 +65,79 @@ def test_a_horizon_gives_the_values_of_the_calm_period():
 def test_a_requirement_is_not_met_by_the_calm_before_a_storm():
     model = spn.parse(SERVICE)
     table = spn.compare(model, {"load": [6, 7.5]}, require="goodput >= 5", seed=1, max_firings=2e6)
+    assert [row.meets for row in table] == [True, False]
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("load", [9, 30], ids=["after a calm period", "from the start"])
+def test_a_storm_in_which_no_call_succeeds_is_named(load):
+    model = spn.parse(SERVICE.replace("goodput = throughput(reply)", P90), load=load)
+    result = spn.simulate(model, seed=1, max_seconds=math.inf, max_firings=2e7)
+    assert result.growing_places == ["orphan"]
+    assert str(result.measures["p90"]) == "unknown"
+    assert result.details["firings"] < 1e7
+
+
+@pytest.mark.heavy
+def test_a_class_that_starves_has_an_infinite_delay():
+    """The urgent jobs alone bring a load of 1.5."""
+    model = spn.parse("""units none  place urgent, usual order fifo, idle = 1, busy
+        timed alarm : -> urgent ~ exp(rate = 1.5)  timed arrive : -> usual ~ exp(rate = 0.1)
+        immediate rush : urgent, idle -> busy priority 2  immediate start : usual, idle -> busy
+        timed finish : busy -> idle ~ det(1)
+        measure wait = E(time from arrive to start)""")
+    result = spn.simulate(model, seed=1, max_firings=2e7)
+    assert "usual" in result.growing_places
+    assert result["wait"] == math.inf
+
+
+@pytest.mark.heavy
+def test_rare_jobs_beside_an_overloaded_queue_keep_their_delay():
+    """Each batch of 64 jobs takes 100,000 firings. The jobs never wait, so they take 2 on average."""
+    model = spn.parse("""units none  place q, job
+        timed flood : -> q ~ exp(rate = 1000)  timed serve : q -> ~ det(0.002) servers 1
+        timed arrive : -> job ~ exp(rate = 1)
+        timed leave : job -> ~ uniform(1, 3) servers inf speed 1 + (#q < 0)
+        measure stay = E(time from arrive to leave)""")
+    result = spn.simulate(model, seed=1, max_seconds=math.inf, max_firings=3e7)
+    assert result["stay"] == pytest.approx(2, rel=0.02)  # nine standard errors
+
+
+@pytest.mark.heavy
+def test_overloaded_loads_are_no_answers_and_are_shaded():
+    """Above 20 / 3 calls per second, a storm never ends."""
+    table = spn.compare(
+        spn.parse(f"{SERVICE}  measure {P90}"),
+        {"load": [6, 7.5, 30]},
+        measure="p90",
+        require="p90 <= 1",
+        seed=1,
+        guarantees=False,
+    )
+    assert [row.meets for row in table] == [True, False, False]
+    assert [point["load"] for point in table.details["answer"]] == [6]
+    curve = spn.plot(table).charts[0].series[0]
+    assert curve.unstable == (7.5, 30)
+    assert math.isnan(curve.y[-1])
+
+
+def test_an_undecided_load_with_a_limited_storm_is_no_candidate():
+    """The queue is limited, so a longer run might show both the calm and the storm."""
+    model = spn.parse(
+        THRASHING.replace("place q", "param load : number = 1  place q capacity 200").replace(
+            "rate = 0.4", "rate = load"
+        )
+    )
+    table = spn.compare(
+        model,
+        {"load": [0.01, 0.4]},
+        require="served <= 1",
+        method="simulate",
+        seed=0,
+        max_firings=4e5,
+    )
     assert [row.meets for row in table] == [True, None]
+    assert [point["load"] for point in table.details["answer"]] == [0.01]
 
 
 def test_callers_who_leave_for_good_need_no_trial():

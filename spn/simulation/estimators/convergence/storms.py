@@ -36,6 +36,7 @@ from spn.simulation.estimators.convergence.facts import (
     evaluate_or_zero,
 )
 from spn.simulation.estimators.convergence.trials import TRIALS, compile_net
+from spn.structural.bounds import bounds
 
 # All these values are judgements.
 # The backlog of a trial exceeds the median this many times as far as the peak of the runs does. That
@@ -137,7 +138,11 @@ class StormCheck:
             # enough runs sample both states.
             is_early = sum(run.firings.sum() for run in runs) < PATIENCE
             growth = math.inf if queue in self._endless and not is_early else 2
-            yield Problem(Severity.UNSAMPLED, message, measures, growth=growth, kind=NoteKind.STORM)
+            problem = Problem(Severity.UNSAMPLED, message, measures, growth=growth)
+            growing = tuple(
+                x for x in names if queue in self._endless and x not in bounds(self.facts.net).most
+            )
+            yield replace(problem, kind=NoteKind.STORM, subjects=growing)
 
     def _awaits_storm(self, queue: FeedbackQueue, runs: Sequence[Activity]) -> bool:
         """Return whether a storm starts from a backlog that some run has never had."""
