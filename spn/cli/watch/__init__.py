@@ -13,9 +13,10 @@ The page itself is ``templates/watch.html``, ``watch.js`` and ``watch.css`` in :
 ``spn play`` opens the same page, with the token game started.
 """
 
+import signal
 import sys
-from collections.abc import Iterable
-from contextlib import nullcontext, suppress
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Any
@@ -56,32 +57,30 @@ class PageCommand(Command):
         lossy: bool = False,
         **view: Any,
     ) -> int:
-        """Serve the page until Ctrl-C is pressed, and return the exit code.
+        """Serve the page until Ctrl-C or a request to terminate, and return the exit code.
 
         `view` is what the page shows at first, as for ``Session.change_view``.
         """
         paths = {argument: _find_file(argument) for argument in files}
         _check_names(settings, paths.values())
-        start_fork_server()  # It warms up while this process imports the rest.
-
-        page = render_page(
-            "watch.html", ["page", "tokengame/page/game", "watch"], files=list(paths)
-        )
         given = tuple(settings.items())
         revisions = [
             Revision(argument, path, seed, lossy, given, given) for argument, path in paths.items()
         ]
-        with (
-            Session(revisions) as session,
-            PageServer(page, session.actions, self.port or 0) as server,
-            suppress(KeyboardInterrupt),
-        ):
-            session.change_view(view)
-            echo(f"serving {join_names(paths)} at {server.address}")
-            sys.stdout.flush()
-            print_note("press Ctrl-C to stop")
-            with nullcontext() if self.no_browser else server.open_browser():
-                server.serve_forever()
+        with _until_stopped():
+            start_fork_server()  # It warms up while this process imports the rest.
+            assets = ["page", "tokengame/page/game", "watch"]
+            page = render_page("watch.html", assets, files=list(paths))
+            with (
+                Session(revisions) as session,
+                PageServer(page, session.actions, self.port or 0) as server,
+            ):
+                session.change_view(view)
+                echo(f"serving {join_names(paths)} at {server.address}")
+                sys.stdout.flush()
+                print_note("press Ctrl-C to stop")
+                with nullcontext() if self.no_browser else server.open_browser():
+                    server.serve_forever()
         return Code.OK
 
 
@@ -104,6 +103,29 @@ class Watch(PageCommand):
 
     def run(self) -> int:
         return self.serve(self.files, parse_assignments(self.parameter), self.seed)
+
+
+@contextmanager
+def _until_stopped() -> Iterator[None]:
+    """End a block at SIGTERM or SIGHUP as at Ctrl-C, so that its workers and files are removed."""
+    defaults = signal.SIG_DFL, signal.default_int_handler  # `nohup` lets SIGHUP be ignored.
+    numbers = (kind for kind in signal.Signals if kind.name in ("SIGINT", "SIGTERM", "SIGHUP"))
+    previous = {x: handler for x in numbers if (handler := signal.getsignal(x)) in defaults}
+
+    def stop(*_: object) -> None:
+        # `timeout` and shells send a second signal, which must not cut the clean-up short.
+        for number in previous:
+            signal.signal(number, lambda *_: None)
+        raise KeyboardInterrupt
+
+    try:
+        with suppress(KeyboardInterrupt):
+            for number in previous:
+                signal.signal(number, stop)
+            yield
+    finally:
+        for number, handler in previous.items():
+            signal.signal(number, handler)
 
 
 def _find_file(argument: str) -> Path:
