@@ -8,7 +8,7 @@ from typing import Any, Literal
 
 from spn.core.display import ResultBlock, Tabular
 from spn.core.errors import AnalysisError, Diagnostic
-from spn.core.expr.dimensions import TIME
+from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.expr.units import name_base_unit
 from spn.core.formatting import (
     DIGITS,
@@ -544,6 +544,19 @@ class Result(Tabular):
             yield f"The analysis took {duration(self.seconds)}."
             yield f"method: {self.method}: {self.reason}"
             yield f"statistics: {self.statistics()}"
+
+    def name_horizon(self, unitless: bool = False) -> str:
+        """Return the time that the values cover, such as "the first 8 h", or "" in the long run."""
+        options = self.provenance.options if self.provenance else {}
+        if not options.get("horizon"):
+            return ""
+        start, end = (
+            quantity(options.get(name) or 0, NUMBER if unitless else TIME)
+            for name in ("warmup", "horizon")
+        )
+        if unitless or options.get("warmup"):
+            return f"the time from {start} to {end}"
+        return f"the first {end}"
 
     def _format_time(self, seconds: float, digits: int) -> str:
         # Days would make no sense in a model without units.

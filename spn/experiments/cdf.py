@@ -114,11 +114,12 @@ def cdf(
     result = _remove_dips(merge_point_notes(result, list(times)))
     result = replace(result, measures={name: _clip(e) for name, e in result.measures.items()})
     beyond = _find_remainder(result)
+    period = result.name_horizon(model.unitless) if isinstance(query, Delay) else ""
     table = split_result(
         result, "probability", {name: {"time": float(t)} for name, t in times.items()}
     )
     return replace(table, units={"time": (unit, size)}).annotate(
-        f"Cumulative distribution of the {of}.",
+        f"Cumulative distribution of the {of}{period and f', for the jobs that start in {period}'}.",
         method=result.method,
         times=table["time"],
         shares=table["probability"],

@@ -147,26 +147,31 @@ def histogram(
     table = split_result(
         result, "probability", {f"bin {k}": {text: _label(ranges[k])} for k in used}
     )
-    if isinstance(average, Staleness):
-        given = None
-        population = "the applied gradients"
-        population += f" that {average.given} starts" if average.given else ""
-    else:
-        given = average.given
-        population = f"the firings of {given}" if given else "time"
     summary = {m.name: result.measures[m.name] for m in statistics}
     return table.annotate(
-        f"Distribution of {text} over {population}.",
+        f"Distribution of {text} over {_name_population(average, result.name_horizon(model.unitless))}.",
         *(f"{m.doc}: {summary[m.name]}." for m in statistics),
         **{name: {"value": e.value, "half_width": e.error} for name, e in summary.items()},
         method=result.method,
         expression=text,
-        given=given,
+        given=None if isinstance(average, Staleness) else average.given,
         bins=[
             asdict(ranges[k]) | {"share": estimates[k].value, "half_width": estimates[k].error}
             for k in used
         ],
     )
+
+
+def _name_population(average: Average | Staleness, period: str) -> str:
+    """Return what a distribution covers. `period` is empty in the long run."""
+    if isinstance(average, Staleness):
+        population = "the applied gradients"
+        population += f" that {average.given} starts" if average.given else ""
+    elif average.given:
+        population = f"the firings of {average.given}"
+    else:
+        return period or "time"
+    return f"{population} in {period}" if period else population
 
 
 def _list_statistics(

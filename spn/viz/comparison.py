@@ -107,12 +107,13 @@ def list_staleness_charts(table: ResultTable) -> list[Chart]:
         if any(s.colour == colour for s in series):
             colour = next(spare_colours)
         series.append(Series(name=name, x=x, y=(0.0, *curve), kind="cumulative", colour=colour))
+    period = rows[0].result.name_horizon() if rows[0].result else ""
     chart = Chart(
         title="distribution of staleness",
         x=Axis(title="staleness [updates]", whole=True),
         y=Axis(title="cumulative share of gradients", low=0.0, high=1.02),
         series=tuple(series),
-        note="Only applied gradients count.",
+        note=f"Only applied gradients count{period and f', in {period}'}.",
     )
     return [chart]
 
