@@ -7,7 +7,7 @@ from typing import Annotated
 from spn.cli.codes import Code
 from spn.cli.command import Force, Lossy, ModelCommand, ModelFile, Seed, option
 from spn.cli.inputs import model_file
-from spn.cli.terminal import echo
+from spn.cli.terminal import echo, print_diagnostics
 from spn.cli.watch import PAGE_SEED, PageCommand
 from spn.core.output_kinds import OutputKind
 from spn.core.outputs import write
@@ -63,6 +63,7 @@ class Play(ModelCommand, PageCommand):
         view = View(self.load(self.file))
         seed = fresh_seed() if self.seed is None else self.seed
         page = standalone(view, seed, firings=self.firings, recording=find_recording(view, follow))
+        print_diagnostics(*view.questions)
         write(page.encode(), self.output)
         echo(f"wrote {self.output}")
         return Code.OK

@@ -9,6 +9,7 @@ interface PageState {
   settings: [name: string, value: string][];
   measures: string[];
   distributions: string[];
+  hasQuestions: boolean;
   run: Record<string, string>;
   plot: Plot;
   node: [model: number, name: string] | null;
@@ -22,6 +23,7 @@ interface Panel {
   isCurrent: boolean;
   isBusy: boolean;
   isAbsent?: boolean;
+  isWaiting?: boolean; // for the answer to a question
   progress: string;
   error: string;
 }
@@ -65,6 +67,7 @@ interface GameData {
   places: { name: string; doc: string; initial: number }[];
   transitions: { name: string; node: string; timed: boolean; text: string }[];
   measures: { name: string; unit: string; doc: string }[];
+  questions: string[]; // If there are any, the frames have no times or estimates.
   recording: { title: string; frames: Frame[]; ending: string } | null;
   svg?: string;
   table?: object;

@@ -17,6 +17,7 @@ const DRAG_PIXELS = 4; // A press that moves further is not a click.
 const REMEDIES = {
   no_steady_state: ["horizon"],
   drift: ["horizon", "max_seconds"],
+  storm: ["horizon"],
   short_run: ["horizon", "max_seconds"],
   provisional: ["max_seconds"],
   not_converged: ["max_seconds", "precision"],
@@ -30,6 +31,9 @@ const ABSENT_PANEL = { isAbsent: true, isCurrent: true, isBusy: false, html: nul
 /** @type {Partial<PageState>} */
 let state = { version: 0 };
 let lastChange = Promise.resolve();
+let unconfirmed = 0; // the changes that the server has not answered yet
+let confirmedVersion = 0; // the first state that has all the others
+let editedField = null; // It has input that is not sent yet.
 let game = null; // the running token game, with the data and the drawing that it uses
 const controlRows = new Map();
 /** @type {(selector: string, root?: ParentNode) => any} */
@@ -43,9 +47,16 @@ async function post(action, request, signal) {
   return response.json();
 }
 
-// Changes are sent one after another, since a slider's last value must also arrive last.
+// Changes are sent one after another, since a slider's last value must also arrive last. A request
+// holds only what has changed, because `state` does not have the earlier changes for a round trip.
 function change(request) {
-  lastChange = lastChange.then(() => post("change", request)).catch(showDisconnected);
+  unconfirmed += 1;
+  lastChange = lastChange.then(async () => {
+    const answer = await post("change", request).catch(showDisconnected);
+    confirmedVersion = answer?.version ?? 0;
+    unconfirmed -= 1;
+    showInputs();
+  });
 }
 
 async function followServer() {
@@ -59,15 +70,20 @@ async function followServer() {
       continue;
     }
     findAll(".panel").forEach(showPanel);
-    findAll(".diagram").forEach(showDiagramTools);
+    showInputs();
     showInspector();
     showGame();
     showCounterexamples();
     showChecks();
-    showRunOptions();
-    showControls();
-    showPlotTools();
   }
+}
+
+function showInputs() {
+  if (!state.panels) return;
+  findAll(".diagram").forEach(showDiagramTools);
+  showRunOptions();
+  showControls();
+  showPlotTools();
 }
 
 // Rewriting an element would discard the focus, a selection, or a value that is being typed.
@@ -77,6 +93,12 @@ function updateIfChanged(element, data, update) {
   if (element.shownData === key) return;
   element.shownData = key;
   update();
+}
+
+// An input must not return to an older value while the user's own is being typed or is on its way.
+function updateInput(element, data, update) {
+  const isBehind = unconfirmed > 0 || state.version < confirmedVersion || element.contains(editedField);
+  if (!isBehind || element.shownData === undefined) updateIfChanged(element, data, update);
 }
 
 function setText(element, text) {
@@ -134,6 +156,11 @@ function showChecks() {
     }
     warnings.hidden = !check.isCurrent;
   }
+  const listed = new Set();
+  for (const warning of findAll(".warnings:not([hidden]) pre")) {
+    warning.hidden = listed.has(warning.textContent);
+    listed.add(warning.textContent);
+  }
   showDiagnostic(find("#errors"), [...errors].join("\n"));
   const panels = Object.values(state.panels);
   // The table of properties is often out of sight.
@@ -141,7 +168,7 @@ function showChecks() {
   const overloaded = new Set(listFindings("overloaded"));
   const notes = listFindings("notes");
   if (errors.size) showStatus("Error", "bad");
-  else if (listFindings("questions").some(Boolean)) showStatus("Open question", "bad");
+  else if (state.hasQuestions) showStatus("Open question", "bad");
   else if (overloaded.size) showStatus(`Overloaded: ${[...overloaded].join(", ")}`, "bad");
   else if (violated.length) showStatus(`Fails: ${violated.join(", ")}`, "bad");
   else if (listFindings("deadlock").some(Boolean)) showStatus("Deadlock", "bad");
@@ -149,6 +176,7 @@ function showChecks() {
   else if (panels.some((panel) => panel.error)) showStatus("Some results are missing", "bad");
   else if (notes.includes("no_steady_state")) showStatus("No steady state");
   else if (notes.includes("drift")) showStatus("May be overloaded");
+  else if (notes.includes("storm")) showStatus("May collapse after a burst");
   else if (notes.includes("not_converged") || notes.includes("provisional")) showStatus("Not converged");
   else showStatus("Up to date", "good");
 }
@@ -181,6 +209,7 @@ function showPanel(section) {
   const remarks = [];
   if (!panel.isCurrent && content.hasChildNodes()) remarks.push("out of date");
   if (panel.isBusy) remarks.push("computing…");
+  if (panel.isWaiting) remarks.push("waits for your answer");
   setText(find(".badge", section), remarks.join(" · "));
   setText(find(".progress", section), panel.progress ?? "");
   section.classList.toggle("outdated", !panel.isCurrent);
@@ -255,17 +284,9 @@ function activatePanel(section) {
 // --- diagrams
 
 /** @param {number} model
-    @param {Partial<Diagram>} options */
-function changeDiagram(model, options) {
-  change({ model, ...Object.assign(state.diagrams[model], options) });
-}
-
-/** @param {number} model
     @param {string} name */
 function toggleInstance(model, name) {
-  const { opened } = state.diagrams[model];
-  const others = opened.filter((other) => other !== name && !other.startsWith(`${name}.`));
-  changeDiagram(model, { opened: opened.includes(name) ? others : [...opened, name] });
+  change({ model, instance: name, isOpen: !state.diagrams[model].opened.includes(name) });
 }
 
 /** @param {HTMLElement} section
@@ -273,7 +294,7 @@ function toggleInstance(model, name) {
 function showDiagramTools(section, model) {
   const diagram = state.diagrams[model];
   for (const box of findAll(".tools input", section)) {
-    updateIfChanged(box, diagram[box.name], () => (box.checked = diagram[box.name]));
+    updateInput(box, diagram[box.name], () => (box.checked = diagram[box.name]));
   }
   const list = find(".instances", section);
   updateIfChanged(list, diagram.instances, () => {
@@ -336,7 +357,7 @@ function activateDiagram(section, model) {
     button.onclick = () => zoomByKey(button.dataset.zoom);
   }
   for (const box of findAll(".tools input", section)) {
-    box.onchange = () => changeDiagram(model, { [box.name]: box.checked });
+    box.onchange = () => change({ model, labels: box.name, isOn: box.checked });
   }
   find(".start-game", section).onclick = () => change({ game: state.game === model ? null : [model, null] });
 
@@ -468,10 +489,12 @@ function showCounterexamples() {
 // --- options of the analyses
 
 function showRunOptions() {
-  const advised = listFindings("notes").flatMap((kind) => REMEDIES[kind] ?? []);
+  const notes = listFindings("notes");
+  // An overload is the reason for the other notes, and no longer run would help.
+  const advised = (notes.includes("no_steady_state") ? ["no_steady_state"] : notes).flatMap((kind) => REMEDIES[kind] ?? []);
   for (const field of findAll("#run input")) {
     const value = state.run[field.name] ?? "";
-    updateIfChanged(field, value, () => (field.value = value));
+    updateInput(field, value, () => (field.value = value));
     const isFollowed = field.name === "horizon" && value !== "";
     field.parentElement.classList.toggle("advised", advised.includes(field.name) && !isFollowed);
     field.parentElement.classList.toggle("set", Boolean(value));
@@ -568,7 +591,7 @@ function showControls() {
     }
     const row = controlRows.get(control.name);
     const setting = settings.get(control.name);
-    updateIfChanged(row, [control, setting], () => fillControlRow(row, control, setting));
+    updateInput(row, [control, setting], () => fillControlRow(row, control, setting));
     find("button", row).setAttribute("aria-pressed", state.plot.parameter === control.name);
     return row;
   });
@@ -602,19 +625,13 @@ function createResetButton(name, value, subject) {
 
 /** @param {Partial<Plot>} options */
 function changePlot(options) {
-  change({ plot: { ...state.plot, ...options } });
+  change({ plot: options });
 }
 
-// Only a plot over a parameter can choose its own measure.
 function choosePlot(kind, parameter = "") {
   const row = controlRows.get(parameter);
   const values = row ? row.choices.map((choice) => choice + row.control.suffix).join(",") : "";
-  let { measure } = state.plot;
-  if (kind === "distribution" && !state.distributions.includes(measure)) measure = state.distributions[0];
-  if (kind === "time" && !state.measures.includes(measure)) {
-    measure = state.measures.find((name) => !state.distributions.includes(name)) ?? state.measures[0];
-  }
-  changePlot({ kind, parameter, values, measure });
+  changePlot({ kind, parameter, values });
 }
 
 function createPlotOption(text, kind, parameter = "") {
@@ -630,13 +647,13 @@ function showPlotTools() {
     const isOfPlot = Boolean(menu.closest("#plot"));
     const names = isOfPlot && kind === "distribution" ? state.distributions : state.measures;
     const needsMeasure = isOfPlot && ["time", "distribution"].includes(kind);
-    updateIfChanged(menu, [names, measure, needsMeasure], () => {
+    updateInput(menu, [names, measure, needsMeasure], () => {
       const first = Object.assign(new Option(needsMeasure ? "choose a measure" : "main measure", ""), { hidden: needsMeasure });
       menu.replaceChildren(first, ...names.map((name) => new Option(name, name, false, name === measure)));
     });
   }
   const parameters = state.controls.filter((control) => control.kind !== "text").map(({ name }) => name);
-  updateIfChanged(find("[name=axis]"), [parameters, kind, parameter, state.measures, state.distributions], () => {
+  updateInput(find("[name=axis]"), [parameters, kind, parameter, state.measures, state.distributions], () => {
     find("[name=axis]").replaceChildren(
       createPlotOption("no plot", ""),
       createPlotOption("over time", "time"),
@@ -648,15 +665,19 @@ function showPlotTools() {
     setText(find("#plotted"), kind === "time" ? "until" : `${parameter} =`);
     find("#plotted").parentElement.style.visibility = ["time", "parameter"].includes(kind) ? "" : "hidden";
     find("#plotted").parentElement.classList.toggle("long-list", kind === "parameter");
-    find("[name=over]").value = values;
+    find("[name=limit]").parentElement.hidden = kind !== "parameter";
     if (kind) find("#plot .tools").scrollIntoView({ block: "nearest" });
   });
-  const limitField = find("[name=limit]");
-  updateIfChanged(limitField, [kind, limit], () => {
-    limitField.parentElement.hidden = kind !== "parameter";
-    limitField.value = limit;
-  });
+  for (const [field, value] of [[find("[name=over]"), values], [find("[name=limit]"), limit]]) {
+    updateInput(field, value, () => (field.value = value));
+  }
 }
+
+// These run before the handlers of the fields. The next state overwrites a changed field even if its
+// value there is the old one, as when the server has dropped the new one.
+addEventListener("input", (event) => (editedField = event.target), true);
+for (const kind of ["change", "focusout"]) addEventListener(kind, () => (editedField = null), true);
+addEventListener("change", (event) => Object.assign(event.target, { shownData: null }), true);
 
 for (const menu of findAll("[name=measure]")) {
   // A limit belongs to the measure for which it was entered.

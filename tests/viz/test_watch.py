@@ -6,7 +6,8 @@ import shlex
 import socket
 import socketserver
 import threading
-from contextlib import chdir, suppress
+import time
+from contextlib import chdir, contextmanager, suppress
 from urllib.parse import urlsplit
 
 import pytest
@@ -98,9 +99,10 @@ def page(tab, file, address):
     state = tab.request.post(f"{address}state", data={"version": 0}).json()
     for change in (
         *({"name": name, "value": ""} for name, _ in state["settings"]),
-        {"model": 0, "opened": [], "values": False, "results": False},
+        *({"model": 0, "instance": x, "isOpen": False} for x in state["diagrams"][0]["opened"]),
+        *({"model": 0, "labels": name, "isOn": False} for name in ("values", "results")),
         *({"option": name, "value": ""} for name in state["run"]),
-        {"plot": {}},
+        {"plot": dict.fromkeys(state["plot"], "")},
         {"node": None},
         {"game": None},
     ):
@@ -148,6 +150,31 @@ def test_a_question_and_its_answer(page, file):
     expect(page.locator("#status")).to_have_text("Open question")
     file.write_text(MACHINES)
     expect_measure(page, "working", mean_working(4))
+
+
+def test_a_question_is_shown_once_and_stops_only_numbers(page, file):
+    file.write_text(MACHINES.replace("servers inf", "") + "property few : always #down < 9")
+    expect(page.locator("#status")).to_have_text("Open question")
+    page.get_by_label("Mean tokens and utilisation").check()
+    click_node(page, "up")
+    choose_plot(page, "over time", "working")
+    for slot in ("diagram-0", "node", "plot"):
+        expect(page.locator(f"#{slot} .badge")).to_contain_text("waits for your answer")
+    page.get_by_role("button", name="Token game").click()
+    expect_tokens(page, 0, up=4)
+    click_node(page, "fail")
+    expect(page.locator("#game .time")).to_have_text("times left out · firing 1")
+    assert not re.search("so far|mean|rate|working", page.inner_text("#game aside"))
+    assert page.inner_text("body").count("W0303") == 1
+    expect(page.locator(".error:visible")).to_have_count(0)
+    run_shown_command(page, "properties-0", file.parent)
+
+
+def test_a_question_about_one_measure_is_shown_once(page, file):
+    file.write_text(MACHINES.replace("servers inf", "") + QUEUE)
+    expect_measure(page, "length", 1)
+    expect(page.locator("#measures-0")).to_contain_text("and downtime depend on the questions")
+    assert page.inner_text("body").count("W0303") == 1
 
 
 def test_a_failed_measure_leaves_the_others(page, file):
@@ -694,6 +721,9 @@ def test_a_distribution_covers_the_horizon(page, file):
     choose_plot(page, "as a distribution", "wait")
     expect(page.locator("#plot:not(.outdated)")).to_contain_text("probability")
     expect(page.locator("#plot .command")).to_contain_text("--horizon")
+    expect(page.locator("#plot")).to_contain_text("the jobs that start in the first 5 s")
+    click_node(page, "queue")
+    expect(page.locator("#node")).to_contain_text("Distribution of #queue over the first 5 s.")
 
 
 def test_a_percentage_changes_by_points(page, file):
@@ -872,6 +902,20 @@ def test_names_that_need_backquotes(page, file):
     expect(page.locator("#copies option")).to_have_text(["spare part[1]", "spare part[2]"])
 
 
+@pytest.mark.parametrize(
+    ("delay", "clock", "rate"),
+    [("90 min", "1.5 h", "16/d"), ("2 ms", "2 ms", "500/s"), ("20 s", "20 s", "3/min")],
+)
+def test_the_clock_and_the_rates_of_a_game_have_fitting_units(page, file, delay, clock, rate):
+    file.write_text(f"place a = 1  timed t : a -> a ~ det({delay})")
+    expect(page.locator("#diagram-0:not(.outdated) g[data-name=t]")).to_be_visible()
+    page.locator(".start-game").click()
+    page.get_by_role("button", name="Step", exact=True).click()
+    expect(page.locator("#game .time")).to_have_text(f"{clock} · firing 1")
+    expect(page.locator("#game .history")).to_contain_text(clock)
+    expect(page.locator("#game tr[data-name=t] td").last).to_have_text(rate)
+
+
 def test_a_game_without_units(page, file):
     file.write_text("units none  place a = 1  timed t : a -> a ~ det(0.5)")
     expect(page.locator("#diagram-0:not(.outdated) g[data-name=t]")).to_be_visible()
@@ -935,12 +979,15 @@ def test_requests_without_the_secret_are_refused(browser, address):
     page.close()
 
 
-def test_a_forwarded_port(page, file, address):
+@contextmanager
+def forward_port(page, address, round_trip=0.0):
+    """Show the page through a tunnel, which delays the data in both directions."""
     port = urlsplit(address).port
 
     def copy(source, target):
         with suppress(OSError):
             while data := source.recv(65536):
+                time.sleep(round_trip / 2)
                 target.sendall(data)
 
     def forward(client, *_):
@@ -952,10 +999,66 @@ def test_a_forwarded_port(page, file, address):
         tunnel.daemon_threads = True
         threading.Thread(target=tunnel.serve_forever, daemon=True).start()
         page.goto(address.replace(f"127.0.0.1:{port}", f"localhost:{tunnel.server_address[1]}"))
+        try:
+            yield
+        finally:
+            page.goto("about:blank")
+            tunnel.shutdown()
+
+
+def test_a_forwarded_port(page, address):
+    with forward_port(page, address):
         set_field(page, "machines", "9")
         expect_measure(page, "working", mean_working(9))
-        page.goto("about:blank")
-        tunnel.shutdown()
+
+
+def test_quick_changes_of_a_plot_survive_a_slow_connection(page, file, address):
+    file.write_text("param unused : count = 1  " + MACHINES)
+    with forward_port(page, address, round_trip=0.4):
+        limit = page.locator("[name=limit]")
+        page.get_by_label("Plot over unused").click()
+        limit.fill(">= 2")
+        limit.press("Enter")
+        expect(page.locator("#plot .command")).to_contain_text(">= 2")
+        limit.fill(">= 3")
+        page.get_by_label("Plot over machines").click()
+        expect(page.locator("#plot .command")).to_contain_text("--over machines")
+        assert ">= 3" in page.inner_text("#plot .command")
+        expect(limit).to_have_value(">= 3")
+
+        limit.fill(">= 4")
+        limit.press("Enter")
+        limit.fill(">= 5")  # The echo of the last limit must not replace what is being typed.
+        expect(page.locator("#plot .command")).to_contain_text(">= 4")
+        assert limit.input_value() == ">= 5"
+
+        page.locator("#plot [name=measure]").select_option("outage")
+        page.locator("[name=axis]").select_option("over time")
+        expect(page.locator("#plot .command")).to_contain_text("--transient")
+        assert "--for outage" in page.inner_text("#plot .command")
+
+
+def test_quick_changes_of_a_diagram_survive_a_slow_connection(page, file, address):
+    file.write_text('import "sgd/async_ps.spn"')
+    with forward_port(page, address, round_trip=0.4):
+        buttons = page.locator(".instances button:visible")
+        expect(buttons.nth(1)).to_be_visible()
+        names = buttons.all_inner_texts()[:2]
+        page.get_by_label("Parameter values").check()
+        page.request.post(f"{address}change", data={"model": 0, "labels": "results", "isOn": True})
+        for name in names:
+            page.locator(".instances").get_by_role("button", name=name, exact=True).click()
+        command = page.locator("#diagram-0 .command")
+        expect(command).to_contain_text(f"--open {','.join(names)} --values --results")
+
+
+def test_a_retry_storm_is_named(page, file):
+    file.write_text('import "basics/retry_storm.spn"')
+    expect(page.get_by_label("load", exact=True)).to_be_attached()
+    page.get_by_text("Inherited parameters").click()
+    set_field(page, "load", "30")
+    expect(page.locator("#status")).to_have_text("Overloaded: orphan")
+    expect(page.locator("#measures-0 tr:has(th:text-is('p90')) td").first).to_have_text("unknown")
 
 
 def test_several_files_and_the_end_of_the_command(browser, tmp_path):

@@ -37,7 +37,7 @@ from spn.core.expr.dimensions import RATE
 from spn.core.expr.nodes import Tokens
 from spn.core.expr.symbols import add_all
 from spn.core.expr.text import name as quote
-from spn.core.formatting import common_unit, number, percent
+from spn.core.formatting import common_unit, join_names, number, percent
 from spn.core.measure import Average, Measure, Throughput, Utilisation
 from spn.core.model import Model, get_folded
 from spn.core.net.model import INFINITE, ArcKind, Place, Timed, Transition, count_nodes
@@ -76,7 +76,7 @@ OVERLOAD = (
     "Overloaded: tokens enter {} faster than they leave, so their number grows without bound. "
     "Lower the load, or set a horizon to study a limited time."
 )
-UNANSWERED = "The measures depend on the questions below. Answer them, and save the file."
+UNANSWERED = "{} on the questions about this model. Answer them, and save the file."
 DEADLOCK = "Deadlock: with probability {}, the net ends in a marking in which nothing can fire."
 FINAL_MARKING = "The net stops in a final marking with probability {}."
 AFTER_END = (
@@ -109,6 +109,7 @@ def check_model(task: Task, report: Report) -> Panel:
         measures=tuple(measure.name for measure in add_default_measures(model).measures),
         distributions=tuple(list_distributions(get_folded(model) or model)),
         has_properties=bool(model.properties),
+        has_questions=bool(model.questions),
         is_mechanism=is_mechanism(model),
     )
     warnings = () if is_empty(model) else model.warnings
@@ -191,7 +192,7 @@ def compute_measures(task: Task, report: Report) -> Panel:
     except OpenQuestionError:
         if not model.questions:
             raise
-        return Panel(error=UNANSWERED, data={"questions": len(model.questions)})
+        return Panel(blocks=(Note(UNANSWERED.format("The measures depend")),))
     _values, *classes = result.measure_blocks()
     values = _tabulate(result.measures, _name_values(revision), revision.previous)
     notes = list(result.list_notes())
@@ -215,6 +216,11 @@ def compute_measures(task: Task, report: Report) -> Panel:
         details += remarks
         remarks = []
     blocks: list[Block] = [*growth, values, *remarks]
+    unanswered = [name for note in failures if note.code == "E0445" for name in note.measures]
+    if unanswered and model.questions:  # The page lists the questions once.
+        failures = [note for note in failures if note.code != "E0445"]
+        verb = "depend" if unanswered[1:] else "depends"
+        blocks.append(Note(UNANSWERED.format(f"{join_names(unanswered)} {verb}")))
     ends = [
         text.format(percent(p)) for text, p in ((DEADLOCK, deadlock), (FINAL_MARKING, final)) if p
     ]
@@ -360,7 +366,9 @@ def measure_node(task: Task, report: Report) -> Panel:
     report(Panel(blocks=(values,), progress="computing the distribution"))
     options.setdefault("precision", BAR_PRECISION)
     table = histogram(model, tokens, **options)
-    return Panel(blocks=(values, *table_charts(table), *list_caveats(result, table)))
+    caption = " ".join(table.summary) if "horizon" in options else ""
+    charts = (replace(chart, note=caption) for chart in table_charts(table))
+    return Panel(blocks=(values, *charts, *list_caveats(result, table)))
 
 
 def _find_node(task: Task) -> Place | Transition | None:
@@ -392,7 +400,8 @@ def check_properties(task: Task, report: Report) -> Panel:
     measured = Result(method="", reason="", measures={}) if model.measures else None
     result = add_properties(measured, model, {})
     refuted = [name for name, verdict in result.properties.items() if verdict.counterexample()]
-    command = format_call("solve", [revision], *_fix_swept_parameters(model))
+    name = "prove" if _stops_measures(model) else "solve"
+    command = format_call(name, [revision], *_fix_swept_parameters(model))
     return Panel(
         blocks=tuple(result.closing_blocks()), data={"counterexamples": refuted}, command=command
     )
@@ -403,7 +412,13 @@ def prove_guarantees(task: Task, report: Report) -> Panel:
     (revision,) = task.revisions
     model = load_revision(revision)
     guarantees = derive_guarantees({model.name: model})
-    return Panel(blocks=tuple(guarantees.blocks), command=format_call("compare", [revision]))
+    command = "" if _stops_measures(model) else format_call("compare", [revision])
+    return Panel(blocks=tuple(guarantees.blocks), command=command)
+
+
+def _stops_measures(model: Model) -> bool:
+    """Return whether a command that computes measures may be refused."""
+    return bool(model.questions) or any(warning.stops_results for warning in model.warnings)
 
 
 def _fix_swept_parameters(model: Model) -> list[str]:

@@ -8,7 +8,7 @@ whose task has no result keeps its earlier content, marked as out of date.
 
 import base64
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -66,6 +66,15 @@ class _WatchedModel:
     ) -> Task:
         """Return the task for this model's panel of some kind."""
         return Task(f"{kind}-{self.index}", compute, (self.revision,), options, is_quick)
+
+    def set_open(self, instance: str, is_open: bool) -> None:
+        """Open a component in the diagram, or close it with all that it contains."""
+        if is_open:
+            opened = dict.fromkeys((*self.diagram.opened, instance))
+        else:
+            inside = f"{instance}."
+            opened = dict.fromkeys(x for x in self.diagram.opened if not f"{x}.".startswith(inside))
+        self.diagram = replace(self.diagram, opened=tuple(opened))
 
     def learn_from(self, panel: Panel) -> None:
         """Keep what later tasks need from the result of a task for this model."""
@@ -342,6 +351,7 @@ class Session:
                 "settings": list(self._settings.items()),
                 "measures": self._list_measures(),
                 "distributions": self._models[0].summary.distributions,
+                "hasQuestions": any(model.summary.has_questions for model in self._models),
                 "run": dict(self._run),
                 "plot": asdict(self._get_plot()),
                 "node": self._node,
@@ -351,7 +361,10 @@ class Session:
     def _describe_panel(self, task: Task, known_version: int) -> dict[str, Any]:
         result = self._results.get(task, Panel())
         changed_in, shown = self._shown.get(task.slot, (0, Panel()))
-        is_blocked = any(map(self._has_error, self._list_models(task)))
+        models = self._list_models(task)
+        is_blocked = any(map(self._has_error, models))
+        # The page lists the questions once. A plot may raise others, at other parameter values.
+        is_waiting = result.is_question and any(model.summary.has_questions for model in models)
         return {
             "html": shown.html if changed_in > known_version else None,
             "data": shown.data if changed_in > known_version else None,
@@ -359,7 +372,8 @@ class Session:
             "isCurrent": any(shown is panel for panel in self._results.values()),
             "isBusy": not (self._is_finished(task) or is_blocked),
             "progress": result.progress,
-            "error": result.error,
+            "error": "" if is_waiting else result.error,
+            "isWaiting": is_waiting,
         }
 
     def _merge_controls(self) -> list[Control]:
@@ -375,17 +389,23 @@ class Session:
         return list(merged.values())
 
     def change_view(self, request: dict[str, Any]) -> dict[str, Any]:
-        """Apply what the user has chosen: a value, a diagram's options, a node, a game or a plot."""
+        """Apply what the user has chosen, and return the ``version`` of the state that has it.
+
+        A request names only what has changed. The rest of the page's state may be a round trip old.
+        """
         with self._changed:
             match request:
                 case {"name": str(name), "value": str(value)}:
                     self._set_value(self._settings, name, value)
-                case {"model": int(index), "opened": opened, "values": values, "results": results}:
-                    self._models[index].diagram = DiagramOptions(tuple(opened), values, results)
+                case {"model": int(index), "instance": str(name), "isOpen": bool(is_open)}:
+                    self._models[index].set_open(name, is_open)
+                case {"model": int(index), "labels": "values" | "results" as name, "isOn": is_on}:
+                    model = self._models[index]
+                    model.diagram = replace(model.diagram, **{name: is_on})
                 case {"option": str(name), "value": str(value)}:
                     self._set_value(self._run, name, value)
-                case {"plot": dict(options)}:
-                    self._plot = PlotOptions(**options)
+                case {"plot": dict(changes)}:
+                    self._change_plot(changes)
                 case {"node": node}:
                     self._node = node
                 case {"game": game}:
@@ -394,7 +414,20 @@ class Session:
                 case _:
                     return {"error": "the request is not understood"}
             self._update()
-        return {}
+            return {"version": self._version}
+
+    def _change_plot(self, changes: Mapping[str, str]) -> None:
+        """Change some options of the plot, and give it a measure that suits its kind."""
+        plot = replace(self._get_plot(), **changes)
+        distributions = self._models[0].summary.distributions
+        suitable: Sequence[str] = ()  # A plot over a parameter can choose its own measure.
+        if plot.kind == "distribution":
+            suitable = distributions
+        elif plot.kind == "time":
+            suitable = sorted(self._list_measures(), key=lambda name: name in distributions)
+        if suitable and plot.measure not in suitable:
+            plot = replace(plot, measure=suitable[0], limit="")
+        self._plot = plot
 
     def _set_value(self, values: dict[str, str], name: str, text: str) -> None:
         """Override a parameter or an option of the analyses. An empty text restores the default."""

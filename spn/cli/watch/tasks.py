@@ -65,6 +65,7 @@ class Summary:
     measures: tuple[str, ...] = ()
     distributions: tuple[str, ...] = ()
     has_properties: bool = False
+    has_questions: bool = False
     is_mechanism: bool = False
 
 
@@ -94,6 +95,8 @@ class Panel:
         The files that the task has read.
     is_obsolete : bool
         Whether the selected node, which the panel was to show, no longer exists.
+    is_question : bool
+        Whether the `error` asks the open questions of a model.
     """
 
     blocks: Blocks = ()
@@ -108,6 +111,7 @@ class Panel:
     games: TokenGames | None = None
     files: Mapping[Path, FileVersion] = field(default_factory=dict)
     is_obsolete: bool = False
+    is_question: bool = False
 
 
 Report = Callable[[Panel], None]  # receives preliminary results

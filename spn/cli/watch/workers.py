@@ -23,7 +23,7 @@ from typer import BadParameter
 
 from spn.cli.main import DEBUG
 from spn.cli.watch.tasks import Panel, Report, Task
-from spn.core.errors import SpnError
+from spn.core.errors import OpenQuestionError, SpnError
 from spn.core.processes import WorkerProcess, can_fork, isolate_interpreters
 from spn.io.sources import track_files
 lazy from spn.viz.html import render_blocks
@@ -135,7 +135,8 @@ def _run_task(task: Task, send: Report) -> None:
         try:
             send(replace(task.compute(task, send), files=files))
         except (SpnError, BadParameter) as error:  # The latter comes from a field of the page.
-            send(Panel(error=str(error), files=files))
+            is_question = isinstance(error, OpenQuestionError)
+            send(Panel(error=str(error), files=files, is_question=is_question))
         except MemoryError:
             send(Panel(error="error: out of memory; use smaller parameter values", files=files))
         except Exception as error:  # One faulty panel should not end the whole page.

@@ -13,6 +13,7 @@ from spn.core.net import semantics
 from spn.core.net.model import Marking, name_tokens
 from spn.simulation.estimators.transient import LONG_RUN, measure_kinds
 from spn.statespace.ends import Ends
+from spn.structural.lint.checks import lint_built_model
 
 DIGITS = 6  # of the estimates
 Moved = list[tuple[int, int]]  # places and how many tokens
@@ -42,14 +43,17 @@ Clocks = Mapping[int, tuple[int, list[tuple[float, float]]]]
 class View:
     """A model's firing rules and long-run measures, prepared for the token game.
 
-    Other measures cannot be estimated from a single trajectory and are omitted.
+    Other measures cannot be estimated from a single trajectory and are omitted. While the model has
+    open `questions`, the frames have no times or estimates, which would assume an answer.
     """
 
     def __init__(self, model: Model) -> None:
         self.model = validate_model(model)
+        self.questions = tuple(w for w in lint_built_model(model).warnings if w.stops_results)
         self.net = model.net.unfold()
         self.rules = semantics.rules(model.net)
-        self.measures = tuple(m for m in model.measures if measure_kinds(m.body) == (LONG_RUN,))
+        measures = () if self.questions else model.measures
+        self.measures = tuple(m for m in measures if measure_kinds(m.body) == (LONG_RUN,))
         self._tokens = tuple(TimeAverage(Tokens(p.name)) for p in self.net.places)
         self._firings = tuple(FiringRate(t.name) for t in self.net.transitions)
         required = list_rewards(self.measures, self.net)
@@ -76,6 +80,8 @@ class View:
 
         By default, all transitions are ``fireable`` that the marking allows.
         """
+        if self.questions:
+            elapsed, time, clocks = 0.0, None, None
         integrals = dict(zip(self.rewards, totals.tolist(), strict=True))
         means = {p: x / elapsed for p, x in integrals.items()} if elapsed > 0 else {}
         if fireable is None:

@@ -4,6 +4,7 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
+from spn.core.errors import render
 from spn.core.formatting import with_unit
 from spn.core.model import Model
 from spn.core.net.model import Timed
@@ -45,6 +46,7 @@ def describe_game(view: View, seed: int, recording: Recording | None) -> dict[st
             {"name": m.name, "unit": with_unit("", m.unit).strip(), "doc": m.doc}
             for m in view.measures
         ],
+        "questions": [render(replace(question, span=None)) for question in view.questions],
         "recording": recording and asdict(recording),
     }
 

@@ -1,6 +1,7 @@
 """The server accepts only requests from its own page, and shuts down cleanly."""
 
 import json
+import os
 import re
 import signal
 import subprocess
@@ -9,6 +10,7 @@ from collections.abc import Iterator
 from http.client import HTTPConnection
 from pathlib import Path
 from threading import Thread
+from urllib.request import urlopen
 
 import pytest
 
@@ -125,3 +127,52 @@ def test_a_trajectory_is_followed(spn: Run) -> None:
 def test_conflicting_options(spn: Run, more: list[str], message: str) -> None:
     done = spn("play", "mm1k.spn", *more)
     assert done.code in (2, 3) and message in done.err
+
+
+@pytest.mark.heavy
+@pytest.mark.skipif(sys.platform != "linux", reason="needs signals, and a file in the home folder")
+@pytest.mark.parametrize(
+    ("command", "name", "is_group"),
+    [("watch", "SIGTERM", False), ("play", "SIGTERM", True), ("watch", "SIGHUP", True)],
+)
+def test_a_signal_leaves_no_workers_and_no_files(tmp_path: Path, command, name, is_group) -> None:
+    home = tmp_path / "home"
+    home.mkdir()
+    # This browser never reads the file that leads to the page.
+    environment = os.environ | {"HOME": str(home), "TMPDIR": str(home), "BROWSER": "true"}
+    with subprocess.Popen(
+        [sys.executable, "-m", "spn.cli", command, "basics/retry_storm.spn", "-p", "load=7/s"],
+        cwd=tmp_path,
+        env=environment,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        start_new_session=True,
+    ) as process:
+        try:
+            address = process.stdout.readline().split()[-1]
+            state = {"version": 0, "panels": {}}
+            while not state["panels"].get("measures-0", {}).get("progress"):
+                with urlopen(f"{address}state", json.dumps(state).encode()) as answer:
+                    state = json.load(answer)
+            assert list(home.glob("spn-open-*"))
+            process.send_signal(getattr(signal, name))
+            if is_group:  # as `timeout` does
+                os.killpg(process.pid, getattr(signal, name))
+            _, errors = process.communicate(timeout=60)  # A surviving worker keeps the pipe open.
+        finally:
+            process.kill()
+    assert (process.returncode, errors) == (0, "note: press Ctrl-C to stop\n")
+    assert [path.name for path in home.iterdir() if not path.name.startswith(".")] == []
+
+
+def test_a_page_shows_an_open_question_instead_of_estimates(spn: Run) -> None:
+    Path("open.spn").write_text(
+        "place up = 4  timed fail : up -> ~ exp(mean = 1 h)  measure working = E(#up)"
+    )
+    assert "W0303" in spn("play", "open.spn", "-o", "open.html").err
+    data = json.loads(re.search('id="data">(.*?)</script>', Path("open.html").read_text())[1])
+    assert ["W0303" in text for text in data["questions"]] == [True]
+    for frame in data["recording"]["frames"]:
+        assert (frame["time"], frame["clocks"]) == (None, [])
+        assert (frame["tokens"], frame["measures"]) == ([None], [])

@@ -11,6 +11,7 @@ const MAX_FRAME_RATE = 20; // redraws per second
 const MAX_ANIMATED_SPEED = 5; // highest speed at which tokens are animated
 const SECOND_CLICK_MS = 300; // how long a click on a closed box waits for a second one
 const MAX_LISTED = 40; // entries in the lists of enabled transitions and firings
+const CLOCK_DIGITS = 5;
 const TIME_UNITS = { d: 86400, h: 3600, min: 60, s: 1, ms: 1e-3, µs: 1e-6 }; // in seconds, the largest first
 
 /** Untimed backend that uses the table of reachable markings (spn.viz.tokengame.table). */
@@ -84,11 +85,18 @@ function formatNumber(x, digits = 4) {
 }
 
 /** Formats seconds in a suitable unit. */
-function duration(seconds, unitless) {
+function duration(seconds, unitless, digits = 3) {
   if (seconds === null) return "frozen";
-  if (unitless) return formatNumber(seconds, 3);
-  const [unit, factor] = Object.entries(TIME_UNITS).find(([, size]) => seconds >= size) ?? ["ns", 1e-9];
-  return `${formatNumber(seconds / factor, 3)} ${unit}`;
+  if (unitless) return formatNumber(seconds, digits);
+  const [unit, factor] = Object.entries(TIME_UNITS).find(([, size]) => (seconds || 1) >= size) ?? ["ns", 1e-9];
+  return `${formatNumber(seconds / factor, digits)} ${unit}`;
+}
+
+/** Formats a rate per second, or per a longer unit if it is below 1. */
+function formatRate(rate, unitless) {
+  if (unitless || !rate) return formatNumber(rate, 3);
+  const unit = ["s", "min", "h"].find((name) => rate * TIME_UNITS[name] >= 1) ?? "d";
+  return `${formatNumber(rate * TIME_UNITS[unit], 3)}/${unit}`;
 }
 
 /** Returns the places and transitions for which a drawn array or box stands. */
@@ -369,7 +377,7 @@ function rows(heads, entries) {
   });
   const table = element("table", {}, element("thead", {}, element("tr", {}, ...heads.map((head) => element("th", { scope: "col" }, head)))), body);
   const set = (i, ...texts) => {
-    for (const [k, text] of texts.entries()) put(cells[i][k], text);
+    for (const [k, cell] of cells[i].entries()) put(cell, texts[k]);
   };
   return { table, body, set };
 }
@@ -412,8 +420,11 @@ function play(root, data, send, board = null) {
   const able = element("ol", { class: "able" });
   const history = element("ol", { class: "history" });
   const measures = rows(["measure", "so far"], data.measures.map((m) => ({ name: m.name, hint: m.doc })));
-  const places = rows(["place", "tokens", "mean"], data.places.map((p) => ({ name: p.name, hint: p.doc })));
-  const transitions = rows(["transition", "fired", data.unitless ? "rate" : "per s"], data.transitions.map((t) => ({ name: t.name, hint: t.text })));
+  const isTimed = !data.questions.length;
+  // The live page lists the questions itself.
+  const questions = isTimed || board ? "" : part("Open questions", ...data.questions.map((text) => element("pre", {}, text)));
+  const places = rows(["place", "tokens", ...(isTimed ? ["mean"] : [])], data.places.map((p) => ({ name: p.name, hint: p.doc })));
+  const transitions = rows(["transition", "fired", ...(isTimed ? ["rate"] : [])], data.transitions.map((t) => ({ name: t.name, hint: t.text })));
   const zooms = element("div", { class: "zooms", role: "group", "aria-label": "zoom" },
     button("+", "zoom in (+)", () => viewport.zoom(1.3)), button("−", "zoom out (−)", () => viewport.zoom(1 / 1.3)),
     button("Fit", "the whole net (0)", () => viewport.fit()));
@@ -428,7 +439,7 @@ function play(root, data, send, board = null) {
       element("div", { class: "controls", role: "toolbar", "aria-label": "the game" }, start, undo, run, next, speed, send && !data.table ? again : ""),
       search),
     element("div", { class: "stage" }, ...(board ? [] : [box, zooms]), message, slider),
-    element("aside", {}, part("May fire next", able), data.measures.length ? part("Measures", measures.table) : "",
+    element("aside", {}, part("May fire next", able), questions, data.measures.length ? part("Measures", measures.table) : "",
       part("Places", places.table), part("Transitions", transitions.table), part("Last firings", history)),
     spoken);
   const viewport = board ? null : new Viewport(box, data.embedded);
@@ -437,7 +448,7 @@ function play(root, data, send, board = null) {
   // rendering
 
   const frame = () => frames[at];
-  const formatTime = (time) => formatNumber(time, 6) + (data.unitless ? "" : " s");
+  const formatTime = (time) => duration(time, data.unitless, CLOCK_DIGITS);
 
   function show() {
     const f = frame();
@@ -456,7 +467,7 @@ function play(root, data, send, board = null) {
     for (const i of data.places.keys()) places.set(i, f.marking[i].toLocaleString("en"), formatNumber(f.tokens?.[i], 3));
     for (const i of data.transitions.keys()) {
       const rate = f.counts && f.time ? f.counts[i] / f.time : null;
-      transitions.set(i, f.counts?.[i].toLocaleString("en") ?? "–", formatNumber(rate, 3));
+      transitions.set(i, f.counts?.[i].toLocaleString("en") ?? "–", formatRate(rate, data.unitless));
     }
   }
 
@@ -470,6 +481,7 @@ function play(root, data, send, board = null) {
     const lines = [];
     if (recording && game === null) lines.push(recording.title, at === frames.length - 1 ? recording.ending : "");
     else if (f.end) lines.push(ends[f.end]);
+    if (!isTimed) lines.push("Times and estimates are left out until the questions about this model are answered.");
     if (chosen && f.time !== null) lines.push(`${chosen === 1 ? "One firing was" : `${chosen} firings were`} chosen by hand: the estimates are those of this game.`);
     return lines.join(" ").trim();
   }
