@@ -1,5 +1,5 @@
 """Monte Carlo simulation: trajectory engines and estimators with confidence intervals."""
 
-from spn.simulation.run import TrajectorySummary, simulate, trajectory
+lazy from spn.simulation.run import TrajectorySummary, simulate, trajectory
 
 __all__ = ["TrajectorySummary", "simulate", "trajectory"]

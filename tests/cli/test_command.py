@@ -83,6 +83,12 @@ def test_small_models_need_no_slow_imports(command: str) -> None:
     assert not [m for m in ("scipy", "matplotlib") if f"'{m}'" in imported]
 
 
+def test_an_exact_solution_and_a_diagram_do_not_load_the_simulator(tmp_path: Path) -> None:
+    assert "'spn.simulation.run'" not in list_imported("solve", "basics/mm1k.spn")
+    imported = list_imported("draw", "basics/mm1k.spn", "-o", str(tmp_path / "net.svg"))
+    assert "'spn.simulation.run'" not in imported
+
+
 def test_the_version_is_that_of_the_package(spn: Run) -> None:
     from spn import __version__
 

@@ -255,7 +255,7 @@ def test_canonical_text_distinguishes_values():
 def test_the_table_of_options_is_that_of_the_simulator():
     import inspect
 
-    simulate = pytest.importorskip("spn.simulation").__dict__.get("simulate")
+    simulate = pytest.importorskip("spn.simulation").simulate
     if simulate is None:
         pytest.skip("no simulator")
     assert set(inspect.signature(simulate).parameters) - {"model"} == SIMULATION_OPTIONS
