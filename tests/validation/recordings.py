@@ -111,11 +111,14 @@ def branch_series(traced, sent):
 
 
 _WIRE = {"bandwidth": "100 Mbit/s"}
+_BUCKET = {
+    "bucket": "25 MiB"
+}  # These jobs state DDP's usual size, and so lack its small first bucket.
 _VARIANTS = {
-    "ddp_b25": {},
+    "ddp_b25": {"params": _BUCKET},
     "ddp_small": {"params": {"bucket": "0.25 MiB"}},
-    "accum": {"params": {"accumulation": 2}},
-    "fp16": {"params": {"compression": 0.5}},
+    "accum": {"params": _BUCKET | {"accumulation": 2}},
+    "fp16": {"params": _BUCKET | {"compression": 0.5}},
     "localsgd": {"mechanism": "local-sgd", "params": {"period": 4}},
 }
 SERVERS = {"async-ps": {}, "sync-ps": {}, "ssp": {"bound": 1}}
@@ -161,7 +164,7 @@ PARAMETER_SERVER = {
 }
 ALL = DATA_PARALLEL | SHARDED | PARAMETER_SERVER
 ALL["ZeRO-1 and FSDP, from the plain trace"] = [
-    _gloo("zero1", "plain_w1", mechanism="zero1", **_WIRE),
+    _gloo("zero1", "plain_w1", mechanism="zero1", params=_BUCKET, **_WIRE),
     _gloo("fsdp2", "plain_w1", mechanism="fsdp", **_WIRE),
 ]
 ALL["PyTorch server and DDP, CUBIC, from the plain trace"] = [

@@ -27,7 +27,6 @@ from spn.sgd.job.schedule import Schedule, list_reductions
 from spn.sgd.job.steps import MeasuredStep, count_bytes, split_runs
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 
-DEFAULT_BUCKET = 25 * 2**20  # bytes, as in DistributedDataParallel
 # Pauses below this share of a step do not suggest a hidden server, since any Python program spends
 # some time between its operators. The value is a judgement.
 MIN_UNEXPLAINED = 0.1

@@ -28,6 +28,7 @@ from numpy.typing import ArrayLike, NDArray
 from spn.core.arrays import Flags, Floats
 from spn.core.immutable import immutable
 from spn.sgd.hardware.network import Level, collective_cost, fit_link, weighted_rate
+from spn.sgd.job.buckets import BucketLimits
 from spn.sgd.job.steps import MAX_BURST_GAP_NS, NS, MeasuredStep, Transfer, split_runs
 from spn.traces.records import Collective
 
@@ -213,15 +214,9 @@ def rebucket(schedule: Schedule, overheads: Floats, bucket: float) -> tuple[Sche
     """
     steps = [cycle[0] for cycle in schedule.cycles]
     is_bucket = schedule.buckets
-    sizes = np.abs(steps[0].gradient_sizes)
-    shares = [0.0]
-    last_tensors = []
-    for tensor, share in enumerate(sizes / sizes.sum()):
-        shares[-1] += share
-        if shares[-1] >= bucket or tensor == len(sizes) - 1:
-            last_tensors.append(tensor)
-            shares.append(0.0)
-    new_shares = np.array(shares[:-1])
+    sizes = np.abs(steps[0].gradient_sizes).astype(float)
+    last_tensors = BucketLimits(bucket, bucket).find_ends(sizes)
+    new_shares = np.diff(np.cumsum(sizes)[last_tensors], prepend=0) / sizes.sum()
     ready = np.array([step.gradient_times[-1, last_tensors] for step in steps])
     order = np.argsort(
         np.hstack([schedule.issued[:, ~is_bucket], ready]).mean(axis=0), kind="stable"

@@ -31,6 +31,7 @@ from spn.core.grouping import sum_pairs
 from spn.core.immutable import immutable
 from spn.sgd.empirical import CONTENTION, SLOW_LINK
 from spn.sgd.errors import make_job_error
+from spn.sgd.job.buckets import BucketLimits
 from spn.sgd.job.profile import OperationGraph, Profile, select_training, select_typical
 from spn.sgd.job.schedule import Schedule, is_gradient, rebucket
 from spn.sgd.job.steps import NS, MeasuredStep, Transfer
@@ -102,7 +103,7 @@ class Workload:
 def build_workload(
     job: Profile,
     max_layers: int,
-    bucket: float | None = None,
+    limits: BucketLimits | None = None,
     *,
     length: float = 1.0,
     has_barrier: bool = True,
@@ -116,8 +117,8 @@ def build_workload(
         The traced job.
     max_layers : int
         Neighbouring layers are merged down to this number.
-    bucket : float, optional
-        Bucket size as a fraction of all gradients. Merging keeps the bucket boundaries if it can.
+    limits : BucketLimits, optional
+        The sizes of the buckets. Merging keeps their boundaries if it can.
     length : float, default 1
         Recorded steps that one draw stands for, such as the period of local SGD.
     has_barrier : bool, default True
@@ -140,10 +141,10 @@ def build_workload(
         updates = np.array([sum(stage_updates)])
         slowdown = np.ones(1)
     else:
-        passes, layer_sizes = _measure_layers(select_training(job.steps), job)
+        passes, layer_sizes = _measure_layers(select_training(job.steps), job, limits)
         stage_sizes = (layer_sizes,)
         times, updates, slowdown = _sample_passes(job, passes, length, has_barrier)
-    column_shares, sizes = _map_to_operations(times.mean(axis=0), stage_sizes, max_layers, bucket)
+    column_shares, sizes = _map_to_operations(times.mean(axis=0), stage_sizes, max_layers, limits)
     return Workload(
         times=times @ column_shares.T,  # (samples, columns) @ (columns, operations)
         reads=np.append(sizes, 0 * sizes),
@@ -155,7 +156,7 @@ def build_workload(
 
 
 def _map_to_operations(
-    mean_times: Floats, stage_sizes: Sequence[Floats], max_layers: int, bucket: float | None
+    mean_times: Floats, stage_sizes: Sequence[Floats], max_layers: int, limits: BucketLimits | None
 ) -> tuple[Floats, Floats]:
     """Return the linear map from measured times to the operations of the merged layers.
 
@@ -166,7 +167,7 @@ def _map_to_operations(
         and then one for the backward pass of each layer. A job without a pipeline has one stage.
     stage_sizes : sequence of ndarray
         For each stage, the sizes of its layers.
-    max_layers, bucket
+    max_layers, limits
         As for `build_workload`.
 
     Returns
@@ -198,7 +199,7 @@ def _map_to_operations(
         forward_shares = np.outer(_normalise(backward_times), selectors[forward_column])
         backward_shares = selectors[backward_columns]
         # This matrix has shape (layers_per_stage, layers).
-        membership = _merge_layers(backward_times, sizes, layers_per_stage, bucket)
+        membership = _merge_layers(backward_times, sizes, layers_per_stage, limits)
         forward_rows.append(membership @ forward_shares)
         backward_rows.append(membership @ backward_shares)
         merged_sizes.append(membership @ sizes)
@@ -360,8 +361,12 @@ def _other_transfers(step: MeasuredStep, job: Profile) -> list[Transfer]:
     return [t for t in step.transfers if not is_gradient(t, step) and t.pattern not in replaced]
 
 
-def _measure_layers(steps: Sequence[MeasuredStep], job: Profile) -> tuple[Floats, Floats]:
+def _measure_layers(
+    steps: Sequence[MeasuredStep], job: Profile, limits: BucketLimits | None = None
+) -> tuple[Floats, Floats]:
     """Group the tensors into layers, and time each layer in every recorded pass.
+
+    A layer also ends where a bucket with these `limits` does.
 
     Returns
     -------
@@ -388,7 +393,10 @@ def _measure_layers(steps: Sequence[MeasuredStep], job: Profile) -> tuple[Floats
         rows.append(_time_passes(step, job, marks))
     forward, by_tensor = np.hsplit(np.vstack(rows), [1])
     gaps = np.median(by_tensor, axis=0)
-    layer_starts = np.flatnonzero(np.append(True, gaps[1:] > MIN_LAYER * gaps.mean()))
+    is_start = np.append(True, gaps[1:] > MIN_LAYER * gaps.mean())
+    if limits:
+        is_start[limits.find_ends(sizes)[:-1] + 1] = True
+    layer_starts = np.flatnonzero(is_start)
     # Gradients are completed from the last layer to the first, hence the reversals.
     by_layer = np.add.reduceat(by_tensor, layer_starts, axis=1)[:, ::-1]
     return np.hstack([forward, by_layer]), np.add.reduceat(sizes, layer_starts)[::-1]
@@ -434,8 +442,8 @@ def _find_gradients(step: MeasuredStep, job: Profile) -> tuple[Floats, Floats]:
     return step.gradient_times, payloads[bucket_of] / np.bincount(bucket_of)[bucket_of]
 
 
-def _merge_layers(times: Floats, sizes: Floats, limit: int, bucket: float | None) -> Floats:
-    """Merge neighbouring layers into `limit` groups, by greedy agglomeration.
+def _merge_layers(times: Floats, sizes: Floats, most: int, limits: BucketLimits | None) -> Floats:
+    """Merge neighbouring layers into `most` groups, by greedy agglomeration.
 
     A group sends its gradients only when all are ready. The cost of a merge is therefore the
     group's share of the time multiplied by its share of the bytes, which is at most 1. A merge
@@ -444,15 +452,10 @@ def _merge_layers(times: Floats, sizes: Floats, limit: int, bucket: float | None
     Returns a matrix of shape (groups, layers), which is 1 where a group contains a layer.
     """
     boundary_costs = np.zeros(len(sizes))
-    if bucket:
-        filled = 0.0
-        for layer in reversed(range(len(sizes))):  # The backward pass fills the buckets.
-            filled += sizes[layer] / sizes.sum()
-            if filled >= bucket:
-                boundary_costs[layer] = 1.0
-                filled = 0.0
+    if limits:  # The backward pass fills the buckets, from the last layer.
+        boundary_costs[len(sizes) - 1 - limits.find_ends(sizes[::-1])] = 1.0
     starts = np.arange(len(sizes))  # the first layer of each group
-    while len(starts) > limit:
+    while len(starts) > most:
         time = np.add.reduceat(_normalise(times), starts)
         size = np.add.reduceat(_normalise(sizes), starts)
         costs = (time[:-1] + time[1:]) * (size[:-1] + size[1:]) + boundary_costs[starts[1:]]

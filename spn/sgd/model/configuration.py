@@ -52,7 +52,8 @@ from spn.lang.overrides import Params, Setting
 from spn.sgd.empirical import COARSE_LAYERS, CONTENTION, SPREAD
 from spn.sgd.errors import make_parameter_error
 from spn.sgd.hardware.cluster import CURVE_SIZES
-from spn.sgd.job.profile import DEFAULT_BUCKET, OperationGraph, Profile, select_typical
+from spn.sgd.job.buckets import DEFAULT_BUCKET, DEFAULT_FIRST_BUCKET, BucketLimits
+from spn.sgd.job.profile import OperationGraph, Profile, select_typical
 from spn.sgd.job.variation import count_observed_steps, find_batch_time, fit_mixture
 from spn.sgd.job.workload import (
     Table,
@@ -473,19 +474,19 @@ def _describe_chain(
 ) -> _Traced:
     """Describe a pass as a chain of layers, in which neighbouring recorded layers are merged."""
     period = _count_steps_per_exchange(inputs, job, model)
-    bucket = _find_bucket_share(inputs, job, model)
+    limits = _find_bucket_limits(inputs, job, model)
     requested_layers = None if inputs.coarse else inputs.settings.layers
     max_layers = limit_layers(inputs, job, model, workers, editable)
     if requested_layers is not None:
         max_layers = max(1, requested_layers)
-    elif bucket and not (editable or inputs.coarse):
-        # A bucket is sent as a whole, so about one layer for each bucket is enough. Besides the
-        # full buckets, there is a layer for the remainder and one to spare.
-        max_layers = min(max_layers, int(1 / bucket) + 2)
+    elif limits and limits.others and not (editable or inputs.coarse):
+        # A bucket is sent as a whole, so one layer for each bucket is enough. Besides the full
+        # buckets, there is a layer for the small first one and one for the remainder.
+        max_layers = min(max_layers, int(1 / limits.others) + 2)
     workload = _build_workload(
         job,
         max_layers,
-        bucket=bucket,
+        limits=limits,
         length=period,
         has_barrier=period < 2 and Trait.BARRIER in model.traits,  # after every recorded step
         is_reordered=is_reordered(inputs),
@@ -510,8 +511,10 @@ def _describe_chain(
         "run_length": max(1, period * job.passes),
         "layers": layers,
     }
-    if bucket is not None and not (inputs.coarse and inputs.settings.layers is not None):
-        values |= _describe_buckets(job, gradients, bucket)
+    if limits and limits.first != limits.others:
+        values["first_bucket"] = round(limits.first * inputs.gradient_bytes)
+    if limits and not (inputs.coarse and inputs.settings.layers is not None):
+        values |= _describe_buckets(job, gradients, limits)
     return _Traced(workload, values, tables, period)
 
 
@@ -528,42 +531,40 @@ def _tabulate_layers(workload: Workload, layers: int, size: float) -> Table:
     }
 
 
-def _find_bucket_share(inputs: Inputs, job: Profile, model: Mechanism) -> float | None:
-    """Return the share of the gradients that fills a bucket, or None if buckets play no part."""
+def _find_bucket_limits(inputs: Inputs, job: Profile, model: Mechanism) -> BucketLimits | None:
+    """Return the shares of the gradients that fill the buckets, or None if these play no part."""
     if Trait.BUCKETS not in model.traits or Trait.PIPELINE in model.traits:
         return None
-    if inputs.settings.bucket is not None:
-        bucket = inputs.settings.bucket
-    elif "bucket" in job.settings:
-        bucket = job.settings["bucket"]
+    size = inputs.gradient_bytes
+    traced = job.settings.get("bucket")
+    if inputs.settings.bucket not in (None, traced):
+        first = bucket = inputs.settings.bucket or 0.0
+    elif traced is not None and job.schedule:
+        sent = job.schedule.payloads[job.schedule.is_gradient] / job.settings.get("compression", 1)
+        first, bucket = min(float(sent[0]), traced), traced
     elif "bucket" in model.own_declarations:
-        bucket = model.read_default("bucket", size=inputs.gradient_bytes)
+        first = bucket = model.read_default("bucket", size=size)
     else:
-        bucket = DEFAULT_BUCKET
-    return bucket / inputs.gradient_bytes
+        first, bucket = DEFAULT_FIRST_BUCKET, DEFAULT_BUCKET
+    if inputs.coarse or not job.shows_passes:
+        first = bucket  # The layers are made up, and far larger than a small first bucket.
+    if inputs.settings.first_bucket is not None:
+        first = inputs.settings.first_bucket
+    elif "first_bucket" in model.own_declarations:
+        first = model.read_default("first_bucket", size=size)
+    return BucketLimits(first / size, bucket / size)
 
 
-def _describe_buckets(job: Profile, gradients: Floats, bucket: float) -> dict[str, Setting]:
+def _describe_buckets(job: Profile, gradients: Floats, limits: BucketLimits) -> dict[str, Setting]:
     """Keep the latency of the buckets that merging layers has removed.
 
     The net closes at most one bucket per layer. If the recorded tensors fill 96 buckets and the
-    `gradients` of the merged layers only 32, each of these pays the latency of 3 calls. `bucket` is
-    a share of all gradients.
+    `gradients` of the merged layers only 32, each of these pays the latency of 3 calls.
     """
-
-    def count_buckets(sizes: Floats) -> int:
-        closed = 0
-        filled = 0.0
-        limit = bucket * sizes.sum()
-        for size in sizes[sizes > 0].tolist():
-            filled += size
-            if filled >= limit:
-                closed += 1
-                filled = 0.0
-        return closed + 1 if filled else max(1, closed)
-
     tensors = np.maximum(select_typical(job.steps)[0].gradient_sizes, 0.0)
-    ratio = count_buckets(tensors) / count_buckets(gradients)
+    if not tensors.any():
+        return {}
+    ratio = len(limits.find_ends(tensors)) / len(limits.find_ends(gradients))
     return {"calls_per_bucket": round(ratio, 4)} if ratio > 1 else {}
 
 

@@ -62,6 +62,7 @@ class Settings:
     update: float | None = declare("time")
     size: float | None = declare("bytes in 1 B..1000 TB")
     bucket: float | None = declare("bytes in 0 B..1000 TB")
+    first_bucket: float | None = declare("bytes in 0 B..1000 TB")
     bandwidth: float | None = declare("bytes/s in 1 B/s..1e9 TB/s")
     local_bandwidth: float | None = declare("bytes/s in 1 B/s..1e9 TB/s")
     accumulation: int | None = declare("count")

@@ -29,6 +29,7 @@ _INPUT_PHRASES = {
 _INPUT_LABELS = {
     "size": "gradient size",
     "bucket": "bucket size",
+    "first_bucket": "first bucket",
     "overhead": "overhead of collectives",
 }
 _VALUE_PHRASES = {

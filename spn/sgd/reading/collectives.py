@@ -22,8 +22,9 @@ import numpy as np
 
 from spn.core.note import Note
 from spn.sgd.caveat import doubt_recording, make_caveat
+from spn.sgd.job.buckets import DEFAULT_BUCKET
 from spn.sgd.job.layout import Layout
-from spn.sgd.job.profile import DEFAULT_BUCKET, Profile, count_reduced_bytes, reduces_every_pass
+from spn.sgd.job.profile import Profile, count_reduced_bytes, reduces_every_pass
 from spn.sgd.job.schedule import Schedule, estimate_costs, find_schedule, list_reductions
 from spn.sgd.job.steps import NS, Transfer
 from spn.sgd.mechanism import ZERO_STAGES

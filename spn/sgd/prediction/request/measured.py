@@ -28,7 +28,8 @@ from spn.core.immutable import immutable
 from spn.experiments.runner import Context
 from spn.lang.overrides import Setting
 from spn.sgd.hardware.cluster import parse_quantity
-from spn.sgd.job.profile import DEFAULT_BUCKET, Profile
+from spn.sgd.job.buckets import DEFAULT_BUCKET
+from spn.sgd.job.profile import Profile
 from spn.sgd.mechanism import Mechanism, Trait, canonical_name, find_mechanism, list_mechanisms
 from spn.sgd.model.configuration import find_pace
 from spn.sgd.model.inputs import Inputs, analyse_job

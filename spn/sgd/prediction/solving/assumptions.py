@@ -18,6 +18,7 @@ from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, TIME
 from spn.core.formatting import count, format_count, format_quantity, format_time
 from spn.core.model import Parameter
 from spn.sgd.hardware.network import Origin
+from spn.sgd.job.buckets import DEFAULT_FIRST_BUCKET
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.variation import list_loader_waits
 from spn.sgd.job.workload import average_other_collectives, find_contention
@@ -424,6 +425,11 @@ def _structural_assumptions(
     if accumulates and job.workers == 1 and Trait.BUCKETS in configuration.requested.traits:
         note = "only the last pass exchanges gradients; a recording of two workers would show it"
         yield Assumption("no_sync()", "true", "true", "assumed", note)
+    is_stated = "bucket" in job.settings or "first_bucket" in inputs.params
+    if not is_stated and configuration.values.get("first_bucket") == DEFAULT_FIRST_BUCKET:
+        text = format_quantity(DEFAULT_FIRST_BUCKET, DATA)
+        note = "as in DDP without a bucket_cap_mb; otherwise give that as -p bucket=SIZE"
+        yield Assumption("first_bucket", DEFAULT_FIRST_BUCKET, text, "assumed", note)
     other = average_other_collectives(job)
     if other > NEGLIGIBLE * job.step_time and not configuration.follows_schedule:
         yield Assumption(
