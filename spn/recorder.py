@@ -233,8 +233,40 @@ class Weights:
                     used.update(child.parameters())
         return (used & self.all) - self.trained
 
-    def measure(self, optimizers: Any, called: set[int] | None, device: Any) -> dict[str, int]:
-        """Return the bytes of each kind of state."""
+    def count_whole_bytes(self, parameters: Any) -> int:
+        """Return the bytes of parameters before sharding."""
+        return sum(self.count_elements(p) * p.element_size() for p in parameters)
+
+    def list_blocks(self, frozen: set[Any]) -> list[dict[str, int]]:
+        """Return the sizes of the model's repeated parts, such as a transformer's layers.
+
+        Among the modules in lists, these are the ones whose class holds the most parameters.
+        """
+        used = self.trained | frozen
+        lists = self.torch.nn.ModuleList, self.torch.nn.Sequential
+        modules = max((list(model.modules()) for model in self.list_models()), key=len, default=[])
+        by_class = defaultdict(list)
+        for child in (c for m in modules if isinstance(m, lists) for c in m.children()):
+            # A list within a list is a stage, which holds blocks.
+            is_stage = type(child) in lists and len(set(map(type, child))) == 1
+            if not is_stage and (parameters := used.intersection(child.parameters())):
+                by_class[type(child).__name__].append(parameters)
+        # Blocks that share parameters or contain each other cannot be sharded separately.
+        repeated = [b for b in by_class.values() if sum(map(len, b)) == len(set().union(*b))]
+        repeated = [blocks for blocks in repeated if len(blocks) > 1]
+        return [
+            {
+                "trainable_bytes": self.count_whole_bytes(block & self.trained),
+                "frozen_bytes": self.count_whole_bytes(block & frozen),
+                "tensors": len(block),
+            }
+            for block in max(
+                repeated, key=lambda b: sum(map(self.count_whole_bytes, b)), default=[]
+            )
+        ]
+
+    def measure(self, optimizers: Any, called: set[int] | None, device: Any) -> dict[str, Any]:
+        """Return the bytes of each kind of state, and of the blocks."""
         frozen = self.find_frozen(called)
         others = self.all - self.trained - frozen
         states = {p: state for optimizer in optimizers for p, state in optimizer.state.items()}
@@ -244,10 +276,11 @@ class Weights:
         updated = (self.optimized & states.keys()) | self.masters
         per_element = held / max(1, sum(get_shard(p).numel() for p in updated))
         sizes = {
-            "trainable_bytes": sum(self.count_elements(p) * p.element_size() for p in self.trained),
-            "frozen_bytes": sum(self.count_elements(p) * p.element_size() for p in frozen),
+            "trainable_bytes": self.count_whole_bytes(self.trained),
+            "frozen_bytes": self.count_whole_bytes(frozen),
             "other_bytes": count_bytes(p for p in others if p.device.type == device.type),
             "optimizer_bytes": round(per_element * sum(map(self.count_elements, self.trained))),
+            "blocks": self.list_blocks(frozen),
         }
         if not self.masters and all(optimizer.defaults.get("fused") for optimizer in optimizers):
             sizes["temporary_bytes"] = 0

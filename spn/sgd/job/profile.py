@@ -12,7 +12,7 @@ import math
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict, field, replace
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -54,6 +54,14 @@ RECORDED_SETTINGS = {
 }
 
 
+class Block(NamedTuple):
+    """The parameters in one of a model's repeated parts."""
+
+    trainable_bytes: int
+    frozen_bytes: int
+    tensors: int
+
+
 @immutable(kw_only=True, eq=False)
 class Recording:
     """What is known about a job besides its trace.
@@ -78,6 +86,8 @@ class Recording:
         The epochs from one pause to the next, or 0 if the pauses do not follow the epochs.
     only_pause : int or None
         If a single pause was seen, the number of the step after it.
+    blocks : tuple of Block
+        The repeated parts of the model, such as a transformer's layers, in their order.
     sizes, facts : dict
         The bytes that the recorder measured, and all that it wrote, by its keys.
     notes : tuple
@@ -97,6 +107,7 @@ class Recording:
     pause_every: float = 0.0
     pause_epochs: int = 0
     only_pause: int | None = None
+    blocks: tuple[Block, ...] = ()
     sizes: dict[str, int] = field(default_factory=dict)
     facts: dict[str, Any] = field(default_factory=dict)
     notes: tuple[Note, ...] = ()

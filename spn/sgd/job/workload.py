@@ -35,6 +35,7 @@ from spn.sgd.job.buckets import BucketLimits
 from spn.sgd.job.profile import OperationGraph, Profile, select_training, select_typical
 from spn.sgd.job.schedule import Schedule, is_gradient, rebucket
 from spn.sgd.job.steps import NS, MeasuredStep, Transfer
+from spn.sgd.job.units import find_units
 from spn.sgd.job.variation import add_to_operation, expected_wait, sample_steps, separate_workers
 from spn.sgd.mechanism import Trait
 from spn.traces.records import Collective
@@ -152,6 +153,34 @@ def build_workload(
         updates=updates,
         slowdown=slowdown,
         settings={"layers": len(sizes), **_detect_order(job)},
+    )
+
+
+def build_units(job: Profile, length: float) -> Workload | None:
+    """Describe a job with one layer for each of FSDP's units, if these are known.
+
+    `length` is as for `build_workload`.
+    """
+    if (units := find_units(job.recording)) is None:
+        return None
+    forward, by_tensor, sizes = _measure_tensors(select_training(job.steps), job)
+    if (counts := units.count_gradients(sizes)) is None:
+        return None
+    elapsed = np.column_stack([0 * forward, by_tensor.cumsum(axis=1)])
+    backward = np.diff(elapsed[:, counts], axis=1, prepend=0.0)
+    times, updates, slowdown = _sample_passes(job, np.hstack([forward, backward]), length, True)
+    # The forward pass is divided like the backward pass, in which a frozen block leaves no mark.
+    work = backward.mean(axis=0)[::-1]
+    is_trained = units.gradients[1:-1] > 0
+    if is_trained.any():
+        work[1:-1] = np.where(is_trained, work[1:-1], work[1:-1][is_trained].mean())
+    return Workload(
+        times=np.hstack([times[:, :1] * _normalise(work), times[:, 1:]]),
+        reads=np.append(units.weights, 0 * work),
+        writes=np.append(0 * work, units.gradients[::-1]),
+        updates=updates,
+        slowdown=slowdown,
+        settings={"layers": len(work), "root_unit": "true"},
     )
 
 
@@ -375,6 +404,22 @@ def _measure_layers(
     sizes : ndarray, shape (layers,)
         Relative sizes of the layers' gradients, in the same order.
     """
+    forward, by_tensor, sizes = _measure_tensors(steps, job)
+    gaps = np.median(by_tensor, axis=0)
+    is_start = np.append(True, gaps[1:] > MIN_LAYER * gaps.mean())
+    if limits:
+        is_start[limits.find_ends(sizes)[:-1] + 1] = True
+    layer_starts = np.flatnonzero(is_start)
+    # Gradients are completed from the last layer to the first, hence the reversals.
+    by_layer = np.add.reduceat(by_tensor, layer_starts, axis=1)[:, ::-1]
+    return np.hstack([forward, by_layer]), np.add.reduceat(sizes, layer_starts)[::-1]
+
+
+def _measure_tensors(steps: Sequence[MeasuredStep], job: Profile) -> tuple[Floats, Floats, Floats]:
+    """Return the forward time and each tensor's backward time in every pass, and the tensors' sizes.
+
+    The shapes are (passes, 1), (passes, tensors) and (tensors,), in the order of the backward pass.
+    """
     candidates = select_typical(steps)
     shapes = [_find_gradients(step, job)[0].shape for step in candidates]
     ((typical_shape, _),) = Counter(shapes).most_common(1)
@@ -392,14 +437,7 @@ def _measure_layers(
             marks = typical_marks * step.optimizer[0] / max(typical.optimizer[0], NS)
         rows.append(_time_passes(step, job, marks))
     forward, by_tensor = np.hsplit(np.vstack(rows), [1])
-    gaps = np.median(by_tensor, axis=0)
-    is_start = np.append(True, gaps[1:] > MIN_LAYER * gaps.mean())
-    if limits:
-        is_start[limits.find_ends(sizes)[:-1] + 1] = True
-    layer_starts = np.flatnonzero(is_start)
-    # Gradients are completed from the last layer to the first, hence the reversals.
-    by_layer = np.add.reduceat(by_tensor, layer_starts, axis=1)[:, ::-1]
-    return np.hstack([forward, by_layer]), np.add.reduceat(sizes, layer_starts)[::-1]
+    return forward, by_tensor, sizes
 
 
 def _time_passes(step: MeasuredStep, job: Profile, marks: Floats) -> Floats:

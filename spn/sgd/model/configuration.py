@@ -58,6 +58,7 @@ from spn.sgd.job.variation import count_observed_steps, find_batch_time, fit_mix
 from spn.sgd.job.workload import (
     Table,
     Workload,
+    build_units,
     build_workload,
     choose_contention,
     follow_graph,
@@ -86,6 +87,7 @@ LINK_LOADS = ("network", "downlink")  # measures of the library that are proport
 
 # A prediction configures the same job many times.
 _build_workload = lru_cache(maxsize=16)(build_workload)
+_build_units = lru_cache(maxsize=2)(build_units)
 _follow_graph = lru_cache(maxsize=2)(follow_graph)
 _follow_schedule = lru_cache(maxsize=2)(follow_schedule)
 
@@ -483,7 +485,7 @@ def _describe_chain(
         # A bucket is sent as a whole, so one layer for each bucket is enough. Besides the full
         # buckets, there is a layer for the small first one and one for the remainder.
         max_layers = min(max_layers, int(1 / limits.others) + 2)
-    workload = _build_workload(
+    workload = _describe_units(inputs, job, model, period) or _build_workload(
         job,
         max_layers,
         limits=limits,
@@ -516,6 +518,16 @@ def _describe_chain(
     if limits and not (inputs.coarse and inputs.settings.layers is not None):
         values |= _describe_buckets(job, gradients, limits)
     return _Traced(workload, values, tables, period)
+
+
+def _describe_units(
+    inputs: Inputs, job: Profile, model: Mechanism, period: float
+) -> Workload | None:
+    """Return the layers of a sharded model, if the recorder has listed its blocks."""
+    is_free = inputs.settings.layers is None and not inputs.coarse
+    if not (is_free and "root_unit" in model.parameters and job.layout.pipeline == 1):
+        return None
+    return _build_units(job, period)
 
 
 def _tabulate_layers(workload: Workload, layers: int, size: float) -> Table:

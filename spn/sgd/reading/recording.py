@@ -29,7 +29,14 @@ from spn.core.note import Note
 from spn.recorder import FORMAT
 from spn.sgd.caveat import doubt_recording, make_caveat
 from spn.sgd.errors import make_steps_error
-from spn.sgd.job.profile import RECORDED_SIZES, OperationGraph, Profile, Recording, select_typical
+from spn.sgd.job.profile import (
+    RECORDED_SIZES,
+    Block,
+    OperationGraph,
+    Profile,
+    Recording,
+    select_typical,
+)
 from spn.sgd.job.schedule import find_schedule
 from spn.sgd.job.slow_steps import find_level_change
 from spn.sgd.job.steps import NS, MeasuredStep
@@ -84,6 +91,9 @@ def read_recording(trace: Path) -> Recording:
         _check_format(facts, file)
         sizes = {key: int(facts[key]) for key in RECORDED_SIZES if key in facts}
         facts |= {key: int(facts[key]) for key in _COUNTS if key in facts}
+        blocks = tuple(
+            Block(*(int(b[key]) for key in Block._fields)) for b in facts.get("blocks", ())
+        )
         facts |= _count_local_ranks(file, facts)
         rows = list(csv.DictReader(decode_text(read_input(f"{stem}.steps.csv")).splitlines()))
         times = np.array([float(row["duration_s"]) for row in rows])
@@ -115,6 +125,7 @@ def read_recording(trace: Path) -> Recording:
         samples=samples,
         tokens=tokens,
         batch=facts.get("batch_size"),
+        blocks=blocks,
         sizes=sizes,
         facts=facts,
         notes=(*map(doubt_recording, _warn_incomplete(file.parent, facts)), *doubts),
