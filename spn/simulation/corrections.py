@@ -26,6 +26,7 @@ from spn.core.measure import (
 from spn.core.model import Model, get_folded
 from spn.core.net.interruptions import find_interruptible
 from spn.core.net.model import INPUT, find_arc_places, timed_transitions
+from spn.core.note import GROWTH_KINDS, NoteKind
 from spn.core.result import Result
 from spn.core.version import __version__
 from spn.routes.jobs.delays import find_quorum_measures
@@ -94,6 +95,11 @@ def _may_have_underflowed(_: Model, result: Result) -> bool:
     return "GTH" in result.details.get("solver", "") and result.details.get("states", 0) > 100
 
 
+def _may_hide_overload(_: Model, result: Result) -> bool:
+    kinds = *GROWTH_KINDS, NoteKind.STORM
+    return bool(result.properties) and any(note.kind in kinds for note in result.notes)
+
+
 def _is_random(distribution: Distribution) -> bool:
     return 0 < distribution.variance() < math.inf
 
@@ -140,6 +146,8 @@ CORRECTIONS: tuple[NewMeaning | NewCheck, ...] = (
         "a limit on staleness could overlook the gradients that a fault passes on",
         lambda model, _: model.properties and model.net.compact.roles.fault,
     ),
+    # 0.9.0
+    NewCheck("an overloaded system could seem to meet a requirement", _may_hide_overload),
 )
 # From this revision on, a journal tells apart models that differ only in the roles of gradients.
 ROLES_REVISION = 10

@@ -247,6 +247,15 @@ def test_a_long_chain_may_have_lost_a_regime(places, is_doubtful):
     assert ("regime" in doubt) == is_doubtful
 
 
+@pytest.mark.parametrize(("rate", "is_doubtful"), [(0.5, False), (2, True)])
+def test_a_verdict_on_an_overloaded_queue_is_doubtful(rate, is_doubtful):
+    model = spn.parse(f"""units none  place q  timed arrive : -> q ~ exp(rate = {rate})
+        timed serve : q -> ~ exp(rate = 1) servers 1  measure x = E(#q)""")
+    (row,) = spn.compare(model, require="x <= 5", seed=1, n_jobs=1)
+    doubt = corrections.Writer("0.8.0", 13).find_doubt(model, row.result)
+    assert ("overloaded" in doubt) == is_doubtful
+
+
 def test_the_rule_for_clocks_matters_before_0_7():
     model = spn.parse("""units none  place busy = 1, done
         timed serve : busy -> done ~ exp(rate = 1)  timed expire : busy -> done ~ det(2)
