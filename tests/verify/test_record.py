@@ -9,12 +9,15 @@ import sys
 from dataclasses import asdict
 from pathlib import Path
 
+import numpy as np
 import pytest
 
 import spn
 from spn import recorder
+from spn.sgd.job.profile import Block, Recording
 from spn.sgd.job.transformer import read_transformer
 from spn.sgd.job.transformer_keys import CHECKED_TYPES
+from spn.sgd.job.units import find_units
 
 PYTHON = os.environ.get("SPN_TORCH_PYTHON", sys.executable)
 SCRIPT = Path(__file__).with_name("training_job.py")
@@ -270,6 +273,23 @@ def test_skipped_passes_keep_their_exchanges():
 def ask_transformers(*arguments):
     require("transformers")
     return json.loads(run(PYTHON, SCRIPT.with_name("transformer_sizes.py"), *arguments).stdout)
+
+
+def test_units_are_those_that_fsdp_sends(monkeypatch):
+    require("peft")
+    require("torchvision")
+    monkeypatch.setenv("PYTHONPATH", ".")
+    names = "llama", "tied", "lora", "bert", "t5", "resnet"
+    done = run(PYTHON, SCRIPT.with_name("blocks_job.py"), *names)
+    assert done.returncode == 0, done.stderr
+    for name, facts in json.loads(done.stdout).items():
+        blocks = tuple(Block(**block) for block in facts["blocks"])
+        units = find_units(Recording(blocks=blocks, sizes=facts))
+        root, *weights, _ = units.weights * (facts["trainable_bytes"] + facts["frozen_bytes"])
+        gradients = units.gradients[::-1] * facts["trainable_bytes"]
+        assert facts["gathered"] == pytest.approx([root, *weights, *weights[::-1]]), name
+        assert facts["scattered"] == pytest.approx(gradients[gradients > 1].tolist()), name
+        assert units.count_gradients(np.array(facts["gradients"], dtype=float)) is not None, name
 
 
 def test_parameters_of_each_checked_architecture():
