@@ -32,6 +32,7 @@ from spn.sgd import empirical
 from spn.sgd.empirical import COARSE_LAYERS, HEADROOM, MEMORY_MARGIN, WIDTH_PER_LAYER
 from spn.sgd.errors import make_parameter_error
 from spn.sgd.job.transformer import Activations
+from spn.sgd.job.units import find_units
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.model.host_update import find_host_share
 from spn.sgd.model.inputs import Inputs
@@ -372,8 +373,10 @@ def _find_layer_shares(inputs: Inputs, weights: float) -> tuple[float, float]:
     """Return the share of the parameters in a unit that is gathered, and that outside all units.
 
     FSDP usually wraps each transformer layer as a unit, which leaves the embeddings outside. A
-    model of unknown shape is taken for a transformer of the usual proportions.
+    model whose blocks and shape are unknown is taken for a transformer of the usual proportions.
     """
+    if inputs.settings.layers is None and (units := find_units(inputs.recording)):
+        return float(units.weights[1:].max()), float(units.weights[0])
     shape = inputs.terms.shape
     if shape and shape.is_understood:
         outside = shape.embeddings / shape.parameters

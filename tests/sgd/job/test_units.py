@@ -59,3 +59,10 @@ def test_the_root_unit_is_gathered_once(tmp_path, frozen):
 def test_given_layers_replace_the_units(tmp_path):
     seconds = predict(record(tmp_path), 1e5, layers=2)["step_time"][0]
     assert seconds == pytest.approx(3 * 55e6 / 2 / 1e5, rel=1e-3)
+
+
+def test_memory_holds_the_root_and_two_blocks(tmp_path):
+    folder = record(tmp_path, optimizer_bytes=0, temporary_bytes=0, peak_memory_bytes=10**9)
+    # Besides the activations and half of the parameters, there are also the gradients of one block.
+    expected = (1e9 - 55e6) + 55e6 / 2 + (25e6 + 2 * 10e6) + 10e6
+    assert predict(folder, 1e9)["memory"][0] == pytest.approx(expected)
