@@ -9,6 +9,7 @@ import threading
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from contextvars import ContextVar
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -62,10 +63,21 @@ def _require_force(path: Path, reason: str) -> None:
         raise _write_error(path, reason, KEEP_ADVICE)
 
 
-def protect_from_partial(path: StrPath) -> None:
-    """Raise KeyboardInterrupt if the part of an output from before Ctrl-C would replace a file."""
+def protect_from_partial(path: StrPath, failure: SpnError | None = None) -> None:
+    """Raise the `failure`, or KeyboardInterrupt, if the part before it would replace a file."""
     if has_content(Path(path)):
-        raise KeyboardInterrupt(f"{path} is unchanged")
+        note = f"{path} is unchanged"
+        raise _add_note(failure, note) if failure else KeyboardInterrupt(note)
+
+
+def mention_partial(path: StrPath, failure: SpnError) -> SpnError:
+    """Return an error that also says where the run before it was written."""
+    return _add_note(failure, f"the run up to this error was written to {path}")
+
+
+def _add_note(error: SpnError, note: str) -> SpnError:
+    *others, last = error.diagnostics
+    return type(error)(*others, replace(last, notes=(*last.notes, note)))
 
 
 def has_content(path: Path) -> bool:

@@ -22,7 +22,7 @@ from spn.core.keywords import strict_keywords
 from spn.core.model import Model, validate_model
 from spn.core.net.model import Marking, Net
 from spn.core.output_kinds import OutputKind
-from spn.core.outputs import create_output, forcing, protect_from_partial
+from spn.core.outputs import create_output, forcing, mention_partial, protect_from_partial
 from spn.io.loading import ModelSource, load_if_path
 from spn.routes.open_questions import require_answers
 from spn.simulation.control import Control, SimulationStoppedError
@@ -354,8 +354,8 @@ def write_path(  # noqa: PLR0913
         A ``.csv`` or ``.parquet`` file. Its columns are ``time`` in seconds, ``transition`` and the
         tokens of each place after the firing. The first row is the initial marking.
     horizon, seed, max_firings, max_seconds, engine
-        See :func:`spn.path`. After a limit or Ctrl-C the file holds the firings so far. If there is
-        an earlier file, Ctrl-C leaves it unchanged and raises KeyboardInterrupt.
+        See :func:`spn.path`. After a limit, an error or Ctrl-C, the file holds the firings so far.
+        An earlier file survives an error, and also Ctrl-C, which then raises KeyboardInterrupt.
     force : bool, default False
         Replace the file even if it is not an earlier output of this kind. An input is never replaced.
 
@@ -400,10 +400,10 @@ def write_path(  # noqa: PLR0913
             failure = error
         finally:
             sink.close()
-        if control.interrupted:
-            protect_from_partial(target)
+        if failure or control.interrupted:
+            protect_from_partial(target, failure)
     if failure:
-        raise failure
+        raise mention_partial(target, failure)
     return Written(
         path=str(target),
         firings=firings,

@@ -31,7 +31,7 @@ from spn.core.net.arms import group_alternatives
 from spn.core.net.model import Net, Timed, transition_index
 from spn.core.net.names import list_statements
 from spn.core.output_kinds import OutputKind
-from spn.core.outputs import create_output, forcing, protect_from_partial
+from spn.core.outputs import create_output, forcing, mention_partial, protect_from_partial
 from spn.routes.open_questions import require_answers
 from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.compiled import CompiledTrajectory
@@ -361,8 +361,8 @@ def write_timeline(  # noqa: PLR0913
         The transition or throughput measure that completes a step. The default is the first measure
         that consists of throughputs only.
     max_firings, max_seconds : float
-        Limits that end the run early. The file is still valid, as it is after Ctrl-C. If there is an
-        earlier file, Ctrl-C leaves it unchanged and raises KeyboardInterrupt.
+        Limits that end the run early. The file is still valid, as it is after Ctrl-C. An earlier
+        file survives an error, and also Ctrl-C, which then raises KeyboardInterrupt.
     force : bool, default False
         Replace the file even if it is not an earlier output of this kind. An input is never replaced.
 
@@ -407,10 +407,10 @@ def write_timeline(  # noqa: PLR0913
             )
         except SpnError as error:  # The events so far show how the model came to fail.
             failure = error
-        if control.interrupted:
-            protect_from_partial(target)
+        if failure or control.interrupted:
+            protect_from_partial(target, failure)
     if failure:
-        raise failure
+        raise mention_partial(target, failure)
     notes = [stopped] if stopped else []
     if not steps:
         notes.append(

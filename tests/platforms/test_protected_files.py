@@ -273,6 +273,20 @@ def test_an_interrupted_run_replaces_no_file(output, monkeypatch, capsys):
     assert read_folder() == before
 
 
+@pytest.mark.parametrize("name", ["out.csv", "out.parquet", "out.json", "out.json.gz"])
+def test_a_failed_run_replaces_no_file(name, capsys):
+    Path("f.spn").write_text("place p  timed t : -> p ~ exp(rate = (2.5 - #p) / 1 s)")
+    command = f"simulate f.spn --horizon 1e6 --path {name}"
+    code = run(f"{command} --seed 1")
+    assert code in (2, 3) and find_kind(Path(name))
+    assert f"up to this error was written to {name}" in capsys.readouterr().err
+    before = read_folder()
+    assert run(f"{command} --seed 2 --force") == code
+    message = capsys.readouterr().err
+    assert "E0501" in message and f"{name} is unchanged" in message
+    assert read_folder() == before
+
+
 def test_an_interrupted_result_replaces_no_file(monkeypatch):
     assert run("simulate m.spn --seed 1 -o old.csv") == 0
     earlier = Path("old.csv").read_bytes()
