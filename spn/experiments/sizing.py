@@ -3,7 +3,7 @@
 :mod:`spn.experiments.requirements` decides each point. No measure is assumed to be monotone, so the
 sentences here only describe the verdicts at the values that were tried. An undecided point may or
 may not meet the requirements. If that could change the answer, both candidates are named, unless the
-undecided one may be overloaded.
+undecided one may be overloaded or has no result.
 """
 
 import math
@@ -73,9 +73,21 @@ def _find_answer(
     return answer, sentences
 
 
+def _is_ruled_out(row: Row) -> bool:
+    """Return whether a point fails the requirements, or is undecided with a sign of overload."""
+    return row.is_unstable if row.meets is None else not row.meets
+
+
+def _lacks_result(row: Row) -> bool:
+    """Return whether nothing is known about a point, as after an error or the time limit."""
+    if row.meets is not None or row.is_unstable:
+        return False
+    names = {finding["measure"] for finding in row.findings.values()}
+    return not names or any(math.isnan(e.value) for n, e in row.measures.items() if n in names)
+
+
 def _is_candidate(row: Row) -> bool:
-    """Return whether a point meets the requirements, or is undecided without a sign of overload."""
-    return not row.is_unstable if row.meets is None else row.meets
+    return not (_is_ruled_out(row) or _lacks_result(row))
 
 
 def _name_points(table: ResultTable, rows: Sequence[Row], conjunction: str = "or") -> str:
@@ -151,12 +163,16 @@ def _describe_curve(
         first = next(k for k, row in enumerate(ordered) if row.meets)
         before = ordered[:first]
         after = [row.meets for row in ordered[first:]]
-        has_edge = not all(map(_is_candidate, before)) or (before and all(after))
+        has_edge = any(map(_is_ruled_out, before)) or (before and all(after))
         if has_edge and False not in after:
             candidates = list(filter(_is_candidate, ordered[: first + 1]))
             candidates.sort(key=lambda row: row[over])
+            verb = "meets"
+            if any(map(_lacks_result, before)):
+                candidates = [ordered[first]]
+                verb = "is known to meet"
             answer = _list_values(table, over, candidates, "or")
-            sentence = f"The {extreme} value of {over} that meets {goal} is {answer}, {scope}."
+            sentence = f"The {extreme} value of {over} that {verb} {goal} is {answer}, {scope}."
             ends = sorted(row[over] for row in ordered[first - 1 : first + 1])
             if isinstance(ends[0], int) and ends[1] - ends[0] > 1:
                 sentence += f" The values between {ends[0]} and {ends[1]} were not tried."
@@ -207,13 +223,12 @@ def _find_frontier(table: ResultTable, sizes: Sequence[str]) -> list[Row]:
 def _describe_frontier(
     table: ResultTable, goal: str, sizes: Sequence[str], frontier: Sequence[Row]
 ) -> str:
-    n_meeting = sum(row.meets is True for row in table)
-    if not n_meeting:
+    if not any(row.meets for row in table):
         return f"No alternative is known to meet {goal}."
     aims = group_pairs((_find_direction(table, name), name) for name in sizes)
     wishes = [f"{join_names(names)} should be {AIMS[sign]}" for sign, names in aims.items()]
     sentence = (
-        f"{_introduce(n_meeting, goal)}, the best is {_name_points(table, frontier)}, "
+        f"{_introduce(table, goal)}, the best is {_name_points(table, frontier)}, "
         f"if {' and '.join(wishes)}."
     )
     if sum(row.meets is True for row in frontier) > 1:
@@ -223,8 +238,11 @@ def _describe_frontier(
     return sentence
 
 
-def _introduce(n_meeting: int, goal: str) -> str:
+def _introduce(table: ResultTable, goal: str) -> str:
+    n_meeting = sum(row.meets is True for row in table)
     verb = "meets" if n_meeting == 1 else "meet"
+    if any(map(_lacks_result, table)):
+        verb = f"{'is' if n_meeting == 1 else 'are'} known to meet"
     return f"Of the {count(n_meeting, 'alternative')} that {verb} {goal}"
 
 
@@ -234,8 +252,8 @@ def _find_best(table: ResultTable, sign: int) -> list[Row]:
     best = leaders([row for row in table if row.meets], measure, sign)
 
     def may_win(row: Row) -> bool:
-        is_unknown = not row.result or math.isnan(row[measure])
-        return is_unknown or any(x is row for x in leaders([*best, row], measure, sign))
+        has_value = not math.isnan(row[measure])
+        return has_value and any(x is row for x in leaders([*best, row], measure, sign))
 
     undecided = (row for row in table if row.meets is None and _is_candidate(row))
     return [*filter(may_win, undecided), *best]
@@ -253,12 +271,12 @@ def _describe_best(table: ResultTable, goal: str, signs: Sequence[int]) -> str:
     for sign in signs:
         best = _find_best(table, sign)
         if not best:
-            return f"{_introduce(len(meeting), goal)}, none has a value of `{table.measure}`."
+            return f"{_introduce(table, goal)}, none has a value of `{table.measure}`."
         part = f"{EXTREMES[sign]} for {_name_points(table, best)}"
         if len(best) == 1:
             part += f" ({format_measure(table, best[0], table.measure)})"
         parts.append(part)
-    return f"{_introduce(len(meeting), goal)}, `{table.measure}` is {', and '.join(parts)}."
+    return f"{_introduce(table, goal)}, `{table.measure}` is {', and '.join(parts)}."
 
 
 def _describe_undecided(table: ResultTable) -> Iterator[str]:
@@ -266,9 +284,9 @@ def _describe_undecided(table: ResultTable) -> Iterator[str]:
     close = []
     unknown = []
     for row in table:
-        if row.meets is None:
+        if row.meets is None and not _lacks_result(row):
             errors = [finding["error"] for finding in row.findings.values()]
-            if errors and math.isfinite(sum(errors)):
+            if math.isfinite(sum(errors)):
                 close.append(row)
             else:
                 unknown.append(row)
@@ -281,3 +299,6 @@ def _describe_undecided(table: ResultTable) -> Iterator[str]:
     if unknown:
         verb = "is" if len(unknown) == 1 else "are"
         yield f"{_name_points(table, unknown, 'and')} {verb} undecided; the notes below say why."
+    if missing := list(filter(_lacks_result, table)):
+        verb = "has" if len(missing) == 1 else "have"
+        yield f"{_name_points(table, missing, 'and')} {verb} no result; the notes below say why."

@@ -319,7 +319,22 @@ def test_a_checkpoint_keeps_verdicts_only_for_the_same_requirement(tmp_path):
 def test_an_invalid_point_is_not_taken_for_a_failure():
     table = spn.compare(source("net", "x", "count"), {"x": [0, 1, 2]}, require="rate >= 2/s")
     assert [row.meets for row in table] == [None, False, True]
-    assert table.summary[1].startswith("x = 0 is undecided")
+    assert table.summary[1].startswith("x = 0 has no result")
+
+
+@pytest.mark.parametrize(
+    ("require", "options", "words"),
+    [
+        ("rate >= 2/s", {}, "largest value of x that is known to meet `rate >= 2/s` is 3,"),
+        ("rate <= 5/s", {"measure": "rate", "best": "min"}, "that are known to meet"),
+    ],
+)
+def test_a_point_without_a_result_is_no_answer(require, options, words):
+    model = source("net", "(5 - x)", "count")
+    table = spn.compare(model, {"x": [1, 3, 8, 12]}, require=require, n_jobs=1, **options)
+    assert [row.meets for row in table] == [True, True, None, None]
+    assert list_answers(table, "x") == [(3,)] and words in table.summary[0]
+    assert table.summary[1].startswith("x = 8 and 12 have no result")
 
 
 @pytest.mark.parametrize(
