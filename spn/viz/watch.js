@@ -540,7 +540,12 @@ function createControlRow({ name, kind }) {
   const plot = find("button", row);
   plot.hidden = kind === "text";
   plot.setAttribute("aria-label", `Plot over ${name}`);
-  plot.onclick = () => (state.plot.parameter === name ? choosePlot("") : choosePlot("parameter", name));
+  plot.onclick = () => {
+    // A second click keeps the values that were typed.
+    if (state.plot.parameter === name) changePlot({ kind: "parameter", parameter: name });
+    else choosePlot("parameter", name);
+    find("#plot .tools").scrollIntoView({ block: "nearest" });
+  };
   return row;
 }
 
@@ -592,7 +597,7 @@ function showControls() {
     const row = controlRows.get(control.name);
     const setting = settings.get(control.name);
     updateInput(row, [control, setting], () => fillControlRow(row, control, setting));
-    find("button", row).setAttribute("aria-pressed", state.plot.parameter === control.name);
+    find("button", row).setAttribute("aria-current", state.plot.parameter === control.name);
     return row;
   });
   const arrangement = state.controls.map(({ name, kind, is_inherited }) => [name, kind, is_inherited]);

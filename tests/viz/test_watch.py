@@ -324,7 +324,8 @@ def test_a_plot_with_a_limit_marks_the_answer(page, file):
     page.keyboard.press("Enter")
     expect(page.locator("#plot .error")).to_contain_text("write <= 3 or >= 3")
     page.locator("[name=limit]").fill(">= 3")
-    page.keyboard.press("Enter")
+    page.get_by_label("Plot over machines").click()  # This keeps the plot and its values.
+    expect(page.locator("#plot .command")).to_contain_text(re.compile(r"1\.\.8.*>= 3"))
     needed = next(n for n in range(1, 9) if mean_working(n) >= 3)
     expect(page.locator("#plot:not(.outdated)")).to_contain_text(f"working >= 3 is {needed},")
     run_shown_command(page, "plot", file.parent)
