@@ -3,7 +3,7 @@
 import inspect
 import re
 from collections.abc import Sequence
-from itertools import takewhile
+from itertools import pairwise, takewhile
 from pkgutil import resolve_name
 from typing import Annotated, Any, get_type_hints
 
@@ -76,6 +76,11 @@ def parse_command(argv: Sequence[str]) -> Command | int:
     """Return the command to run, or an exit code if the command line only asks for help."""
     try:
         parsed: Command | int = build_app(argv)(list(argv), "spn", standalone_mode=False)
+    except typer.BadParameter as error:
+        flags = error.param.opts if error.param else []
+        if any(f in flags and not x.strip() for f, x in _list_pairs(argv)):
+            raise typer.TyperException(f"{flags[0]} must not be empty") from None
+        raise typer.TyperException(error.format_message().replace("Value error, ", "")) from None
     except typer.TyperException as error:
         unknown = re.match(r"No such option: (--[\w-]+)", error.format_message())
         if unknown and (key := unknown[1][2:].replace("-", "_")) in OPTION_TYPES:
@@ -84,6 +89,12 @@ def parse_command(argv: Sequence[str]) -> Command | int:
                 raise typer.TyperException(f"{unknown[0]}. Use -O {key}=VALUE.") from None
         raise
     return parsed
+
+
+def _list_pairs(argv: Sequence[str]) -> list[tuple[str, str]]:
+    """Return what may be an option with its value: neighbouring words, and ``--name=value``."""
+    parts = (word.partition("=") for word in argv)
+    return [*pairwise(argv), *((name, value) for name, sign, value in parts if sign)]
 
 
 def build_app(argv: Sequence[str]) -> typer.Typer:
@@ -142,6 +153,8 @@ def _constructor(kind: type[Command], argv: Sequence[str]) -> Any:
 
     def construct(ctx: typer.Context, **values: Any) -> Command:
         given = _find_given(ctx, argv)
+        if "" in (values.get("file"), *(values.get("files") or ())):
+            ctx.fail("a file name must not be empty")
         # Other values may contain a * of their own, as in -p "size=2*batch".
         for name in ("files", "measured", "validate"):
             if values.get(name):

@@ -35,9 +35,9 @@ class Check(ModelCommand):
       spn check --explain E0108
     """
 
-    files: Annotated[
-        list[str] | None, Argument(metavar="FILE...", help="Model files or folders.")
-    ] = None
+    files: Annotated[list[str] | None, Argument(metavar="FILE", help="Model files or folders.")] = (
+        None
+    )
     explain: Annotated[str | None, option("Explain an error or warning code.", "CODE")] = None
     verbose: Verbose = False
     json: Json = False

@@ -18,6 +18,7 @@ from spn.cli.inputs import (
     parse_assignments,
     parse_duration,
     parse_fraction,
+    parse_integer,
     parse_names,
     parse_options,
     usage_error,
@@ -52,8 +53,17 @@ OUTPUTS = ("output", "plot", "draw", "trajectory")  # the fields that name outpu
 INPUTS = ("file", "files", "params", "measured", "validate", "cluster", "path")
 
 
-def option(help: str, metavar: str | None = None, *names: str, **settings: Any) -> Any:
-    """Declare an option. Its name defaults to that of the field."""
+def option(
+    help: str,
+    metavar: str | None = None,
+    *names: str,
+    least: int | None = None,
+    most: int | None = None,
+    **settings: Any,
+) -> Any:
+    """Declare an option. Its name defaults to that of the field. An integer has a `least` value."""
+    if least is not None:
+        settings["parser"] = partial(parse_integer, least=least, most=most)
     return Option(*names, help=help, metavar=metavar, **settings)
 
 
@@ -76,13 +86,13 @@ def _parse_method(text: str) -> str:
 
 
 ModelFile = Annotated[str, Argument(metavar="FILE", help="Model file, or - for standard input.")]
-ModelFiles = Annotated[list[str], Argument(metavar="FILE...", help="Model files or folders.")]
+ModelFiles = Annotated[list[str], Argument(metavar="FILE", help="Model files or folders.")]
 Assignments = Annotated[
     list[str] | None, option("Set a parameter. Repeatable.", "NAME=VALUE", "-p", "--parameter")
 ]
 Json = Annotated[bool, flag("--json", "Print JSON.")]
 Verbose = Annotated[bool, option("Print more detail.", None, "-v", "--verbose")]
-Seed = Annotated[int | None, option("Random seed.", "N", min=0)]
+Seed = Annotated[int | None, option("Random seed.", "N", least=0)]
 Method = Annotated[str, option(f"auto, {', '.join(METHODS)}.", "NAME", parser=_parse_method)]
 Precision = Annotated[
     float | None,
@@ -104,13 +114,13 @@ Histogram = Annotated[
 Checkpoint = Annotated[
     str | None, option("Save progress in this file, and resume from it.", "FILE")
 ]
-MaxStates = Annotated[int | None, option("Limit on the states of an exact method.", "N", min=1)]
+MaxStates = Annotated[int | None, option("Limit on the states of an exact method.", "N", least=1)]
 Mark = Annotated[
     str | None, option("Operation that starts each step, if the trace marks none.", "OP")
 ]
 Lossy = Annotated[bool, flag("--lossy", "Import a file even if features must be replaced.")]
 Warmup = Annotated[
-    int | None, option("Skip the first N steps (default: the slow ones).", "N", min=0)
+    int | None, option("Skip the first N steps (default: the slow ones).", "N", least=0)
 ]
 StepTime = Annotated[
     float | None,
@@ -317,7 +327,7 @@ class AnalysisCommand(ModelCommand):
             parser=partial(parse_duration, allow_zero=True),
         ),
     ] = None
-    replications: Annotated[int | None, option("Number of independent runs.", "N", min=2)] = None
+    replications: Annotated[int | None, option("Number of independent runs.", "N", least=2)] = None
     max_seconds: MaxSeconds = None
     checkpoint: Checkpoint = None
     scheduler: Annotated[str | None, option("Dask scheduler to compute on.", "ADDRESS")] = None

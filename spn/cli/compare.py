@@ -51,7 +51,7 @@ class Compare(AnalysisCommand):
       spn compare a.spn b.spn --crossing "bandwidth=1 Gbit/s..100 Gbit/s"
     """
 
-    files: Annotated[list[str], Argument(metavar="FILE...", help="Model files.")]
+    files: Annotated[list[str], Argument(metavar="FILE", help="Model files.")]
     over: Annotated[
         list[str] | None,
         option("Vary a parameter: workers=1..16 or workers=2,4,8. Repeatable.", "NAME=VALUES"),

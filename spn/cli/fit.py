@@ -69,7 +69,7 @@ class FitDurations(TableCommand):
         ),
     ] = None
     bootstrap: Annotated[
-        int | None, option("Print parameter intervals from N replicates.", "N")
+        int | None, option("Print parameter intervals from N replicates.", "N", least=0)
     ] = None
     plot: Annotated[
         str | None,

@@ -4,6 +4,7 @@ import glob
 import os
 import re
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from fractions import Fraction
 from pathlib import Path
 from typing import Any
@@ -196,7 +197,16 @@ def parse_fraction(text: str) -> float:
     return float(value)
 
 
-def _parse_integer(text: str) -> int:
+def parse_integer(text: str, *, least: int, most: int | None) -> int:
+    """Parse an integer between `least` and `most`, inclusive."""
+    with suppress(ValueError):
+        if least <= (value := int(text)) and (most is None or value <= most):
+            return value
+    bounds = f"of at least {least}" if most is None else f"from {least} to {most}"
+    raise BadParameter(f"expected an integer {bounds}, got {text!r}")
+
+
+def _parse_count(text: str) -> int:
     if not float(text).is_integer() or float(text) < 0:
         raise ValueError(text)
     return int(float(text))
@@ -218,7 +228,7 @@ OPTION_TYPES: dict[str, tuple[str, Callable[[str], Any]]] = {
         (
             "compare max_firings n_jobs order points uncertainty",
             "a non-negative integer",
-            _parse_integer,
+            _parse_count,
         ),
         ("absolute indifference max_memory", "a number", float),
         ("accuracy confidence tolerance", "between 0 and 1", parse_fraction),

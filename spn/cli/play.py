@@ -42,7 +42,7 @@ class Play(ModelCommand, PageCommand):
     ] = None
     force: Force = False
     firings: Annotated[
-        int | None, option("Length of the recorded run (default: 500).", "N", min=1)
+        int | None, option("Length of the recorded run (default: 500).", "N", least=1)
     ] = None
     lossy: Lossy = False
 

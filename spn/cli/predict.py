@@ -41,7 +41,7 @@ class PredictionCommand(TraceCommand):
     files: Annotated[
         list[str] | None,
         Argument(
-            metavar="TRACE...",
+            metavar="TRACE",
             help="Traces, a log or a folder from spn record. You can add the output of nccl-tests "
             "or iperf3, and a transformer's config.json.",
         ),

@@ -23,11 +23,11 @@ class Record(Command):
       spn record -o run --stop -- torchrun train.py
     """
 
-    command: Annotated[list[str], Argument(metavar="-- COMMAND...", help="The training command.")]
+    command: Annotated[list[str], Argument(metavar="-- COMMAND", help="The training command.")]
     folder: Annotated[str, option("Folder for the recording.", "DIR", "-o", "--output")]
-    warmup: Annotated[int, option("Initial steps to skip.", "N", min=1)] = WARMUP_STEPS
+    warmup: Annotated[int, option("Initial steps to skip.", "N", least=1)] = WARMUP_STEPS
     steps: Annotated[
-        int, option("Maximum number of steps to profile. A large model gets fewer.", "N", min=1)
+        int, option("Maximum number of steps to profile. A large model gets fewer.", "N", least=1)
     ] = PROFILED_STEPS
     stop: Annotated[bool, option("End the job once it is recorded, after about 60 steps.")] = False
 

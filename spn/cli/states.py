@@ -47,7 +47,7 @@ class CountStates(ModelCommand):
 
     file: ModelFile
     listed: Annotated[
-        int | None, option("Also list the first N markings.", "N", "--list", min=0)
+        int | None, option("Also list the first N markings.", "N", "--list", least=0)
     ] = None
     probabilities: Annotated[
         bool, flag("--probabilities", "List the stationary probability of each marking.")
@@ -62,7 +62,7 @@ class CountStates(ModelCommand):
     ] = None
     max_seconds: MaxSeconds = None
     max_states: Annotated[
-        int | None, option("Limit on markings (default: 20 million).", "N", min=1)
+        int | None, option("Limit on markings (default: 20 million).", "N", least=1)
     ] = None
     draw: Annotated[str | None, option("Also draw the reachability graph.", "FILE")] = None
     force: Force = False

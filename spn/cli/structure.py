@@ -36,7 +36,9 @@ class ShowStructure(ModelCommand):
     transition: Annotated[
         list[str] | None, option("Bound this throughput. Repeatable.", "NAME", "-t", "--transition")
     ] = None
-    max_sets: Annotated[int, option("Limit on the sets that each search finds.", "N", min=1)] = 2000
+    max_sets: Annotated[int, option("Limit on the sets that each search finds.", "N", least=1)] = (
+        2000
+    )
     max_seconds: MaxSeconds = None
     json: Json = False
     lossy: Lossy = False

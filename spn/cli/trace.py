@@ -44,7 +44,7 @@ class ShowTrace(TableCommand):
       spn trace step.pb -o records.parquet
     """
 
-    files: Annotated[list[str], Argument(metavar="TRACE...", help="Trace files or folders.")]
+    files: Annotated[list[str], Argument(metavar="TRACE", help="Trace files or folders.")]
     strict: Strict = False
     verbose: Verbose = False
     output: Annotated[

@@ -104,6 +104,11 @@ def test_the_interface_stays_small():
     assert len(COMMANDS) <= 20 and max(len(options(name)) for name in COMMANDS) <= 25
 
 
+@pytest.mark.parametrize("name", COMMANDS)
+def test_help_has_no_doubled_dots_or_formulas(spn, name):
+    assert not re.search(r"\.\.\.[]}]\.\.\.|x[<>]=", spn(name, "--help").out)
+
+
 def messages(path):
     """Yield the string literals of a module, except docstrings and option declarations."""
     nodes = list(ast.walk(ast.parse(path.read_text(encoding="utf-8"))))
@@ -193,6 +198,14 @@ def test_every_option_is_read_or_rejected(spn, files, monkeypatch, line):
 @pytest.mark.parametrize(("line", "message"), [
     ("solve mm1k.spn --seed 1 --seed 2", "only once"),
     ("solve mm1k.spn --for ''", "must not be empty"),
+    ("solve mm1k.spn --method ''", "--method must not be empty"),
+    ("solve mm1k.spn --seed=", "--seed must not be empty"),
+    ("solve mm1k.spn --seed x", "expected an integer of at least 0, got 'x'"),
+    ("solve mm1k.spn --replications 1", "expected an integer of at least 2"),
+    ("watch mm1k.spn --port 65536", "expected an integer from 1 to 65535"),
+    ("draw mm1k.spn --theme Dark", "'--theme': 'Dark' is not one of"),
+    ("solve ''", "file name must not be empty"),
+    ("check mm1k.spn ''", "file name must not be empty"),
     ("solve mm1k.spn --for typo", "E0201"),
     ("solve mm1k.spn --lump off", "-O lump="),
     ("solve mm1k.spn -O lumps=off", "did you mean lump?"),

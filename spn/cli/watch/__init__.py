@@ -45,7 +45,7 @@ class PageCommand(Command):
     """A command that serves the live page on this machine."""
 
     port: Annotated[
-        int | None, option("Port of the server (default: any free one).", "N", min=1, max=65535)
+        int | None, option("Port of the server (default: any free one).", "N", least=1, most=65535)
     ] = None
     no_browser: Annotated[bool, flag("--no-browser", "Only print the address.")] = False
 
@@ -97,9 +97,9 @@ class Watch(PageCommand):
       spn watch net.spn --no-browser --port 8000
     """
 
-    files: Annotated[list[str], Argument(metavar="FILE...", help="Model files.")]
+    files: Annotated[list[str], Argument(metavar="FILE", help="Model files.")]
     parameter: Assignments = None
-    seed: Annotated[int, option("Random seed.", "N", min=0)] = PAGE_SEED
+    seed: Annotated[int, option("Random seed.", "N", least=0)] = PAGE_SEED
 
     def run(self) -> int:
         return self.serve(self.files, parse_assignments(self.parameter), self.seed)
