@@ -41,7 +41,10 @@ def make_distribution(rng, times=TIMES, nesting=0.2):
 
 
 def make_model(seed):
-    """Return a small net as it is, as an array of two copies, or as two instances of a component."""
+    """Return a small net as it is, as an array of two copies, or as two instances of a component.
+
+    The copies may cross in their second place, and a component may get that place as an argument.
+    """
     rng = random.Random(seed)
     form = rng.choice(["plain", "plain", "array", "component"])
     index, loop = ("[i]", "[i in 1..2]") if form == "array" else ("", "")
@@ -82,9 +85,18 @@ def make_model(seed):
             ]
         )
         lines.append(f"timed {head}{arcs} ~ {make_distribution(rng)}{clauses}")
+    is_wired = rng.random() < 0.5
+    if form == "array" and is_wired:
+        crossed = places[1].replace("[i]", "[3-i]")
+        lines = [line.replace(places[1], crossed) for line in lines]
     place, transition = places[0].replace("[i]", "[1]"), names[0] + index.replace("i", "1")
     if form == "component":
-        lines = ["component Unit {", *lines, "}", "use Unit u[i in 1..2]"]
+        if is_wired:
+            outer = lines.pop(1).replace(f"place {places[1]}", "place outer[i in 1..2]")
+            head = f"component Unit({places[1]} : place) {{"
+            lines = [outer, head, *lines, "}", "use Unit u[i in 1..2](outer[i])"]
+        else:
+            lines = ["component Unit {", *lines, "}", "use Unit u[i in 1..2]"]
         place, transition = f"u[1].{place}", f"u[1].{transition}"
     lines += [f"measure tokens = E(#{place})", f"measure flow in 1/min = throughput({transition})"]
     return "\n".join(lines) + "\n"

@@ -109,6 +109,61 @@ def test_answers_settle_their_question_and_survive_an_export(seed):
     check_answers(check_export(model))
 
 
+MACHINE = """component Machine(spare : place) {
+    place busy = 1, broken
+    timed rest : busy -> spare ~ exp(mean = 2 h)
+    timed go : spare -> busy ~ exp(mean = 1 h)
+    timed wear : busy -> broken ~ weibull(mean = 200 h, cv = 0.3)
+    timed fix : broken -> busy ~ det(3 h)
+}
+"""
+CALLS = """place w[i in 1..2], p[i in 1..2], r[i in 1..2]
+timed call[i in 1..2] : -> w[i] ~ exp(rate = 1/s)
+timed reply[i in 1..2] : w[i] -> ~ uniform(0.5 s, 2 s) servers inf
+timed tmo[k in 1..2] : w[k] -> p[3-k] ~ det(1 s) servers inf
+"""
+RETRY = "timed retry[i in 1..2] : p[i] -> w[3-i] ~ det(0.25 s) servers inf\n"
+DETOUR = "timed on[i in 1..2] : p[i] -> r[i] ~ det(0.1 s) servers inf\n" + RETRY.replace("p[", "r[")
+QUIT = "timed quit[i in 1..2] : w[i] -> ~ det(3 s) servers inf"
+DESK = """component Desk {
+    place calling
+    timed request : -> calling ~ exp(rate = 10/s)
+    timed reply[k in 1..5] : calling -> ~ lognormal(mean = k * 20 ms, cv = 3) servers inf
+    timed retry : calling -> calling ~ det(50 ms) servers inf
+}
+use Desk d[i in 1..2]"""
+
+
+@pytest.mark.parametrize(
+    ("text", "answer"),
+    [
+        (MACHINE + "place parked  use Machine m(parked)", "`memory resume in spare`"),
+        (MACHINE + "place a[i in 1..2]  use Machine m[i in 1..2](a[i])", "resume in spare`"),
+        (CALLS + RETRY + QUIT, "`w[i] or p[3-i]`"),
+        (CALLS + DETOUR + QUIT, "`w[i] or p[3-i] or r[3-i]`"),
+        (CALLS + RETRY + "timed quit : w[1] -> ~ det(3 s) servers inf", "`w[1] or p[2]`"),
+        (DESK, "`resets reply[*]`"),
+        (DESK, "`accept W0310 : d[*].retry` outside the component"),
+    ],
+    ids=["argument", "element", "crossed", "detour", "single", "array", "accept"],
+)
+def test_an_answer_names_nodes_as_its_statement_does(text, answer):
+    model = spn.parse(text)
+    (question,) = model.questions
+    assert question.help.count(answer) == 1
+    assert [x.questions for x in check_answers(model)] == [(), ()]
+
+
+def test_no_answer_names_a_place_that_the_component_cannot_see():
+    model = spn.parse(
+        MACHINE.replace("spare : place", "spare : place, back : place").replace(": spare", ": back")
+        + """place a, shed, b  use Machine m(a, b)
+        timed enter : a -> shed ~ exp(mean = 1 h)
+        timed leave : shed -> b ~ exp(mean = 1 h)"""
+    )
+    assert "move shed into the component" in model.questions[0].help and check_answers(model)
+
+
 def list_examples():
     """Yield the example of each question in the catalogue, and the models that leave one open."""
     page = (DATA.parents[1] / "docs/reference/errors/questions.md").read_text(encoding="utf-8")

@@ -78,11 +78,11 @@ def write_selection(selected: Iterable[str], declared: Iterable[str]) -> list[st
     arrays = group_pairs((get_array(name), name) for name in list_statements(declared))
     written = []
     for array, names in group_pairs((get_array(x), x) for x in list_statements(selected)).items():
-        written += _write_members(names, arrays[array])
+        written += write_members(names, arrays[array])
     return list(map(quote_steps, written))
 
 
-def _write_members(selected: list[str], array: list[str]) -> list[str]:
+def write_members(selected: list[str], array: list[str]) -> list[str]:
     """Write ``*`` for each index whose values are all selected."""
 
     def list_values(names: list[str]) -> list[set[str]]:

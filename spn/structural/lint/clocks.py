@@ -32,7 +32,8 @@ from spn.core.net.timers import (
 )
 from spn.core.net.token_clocks import find_clocked_places, is_ageing
 from spn.structural.incidence import constant
-from spn.structural.lint.questions import MAX_NAMED, Answer, accept, add, ask, write_relative
+from spn.structural.lint.questions import MAX_NAMED, Answer, accept, add, ask
+from spn.structural.lint.references import write_nodes, write_relative
 from spn.structural.token_identity import may_exceed, may_leave_tokens, may_meet, serves_several
 
 OWN_PLACE = "let an immediate transition move the jobs in service to a place of their own"
@@ -113,13 +114,19 @@ def _check_self_loop(
     if mover.resets or not is_loop:
         return
     restarting = (t for t in clocks if t.memory is not Memory.RESUME)
-    if names := _name_first(t for t in restarting if _may_stay_enabled(net, t, mover)):
+    arrays = group_pairs((get_array(t.name), t) for t in restarting)
+    kept = (t for copies in arrays.values() for t in copies if _may_stay_enabled(net, t, mover))
+    if names := _name_first(kept):
+        # The message names only the first few, but an answer covers their whole array.
         repairs = (
             (
-                add(f"resets {write_relative(x, mover)}", mover),
-                f"{get_array(x)} starts again, as after a retry",
+                add(
+                    f"resets {', '.join(write_nodes(net, (t.name for t in arrays[x]), mover))}",
+                    mover,
+                ),
+                f"{x} starts again, as after a retry",
             )
-            for x in names
+            for x in dict.fromkeys(map(get_array, names))
         )
         yield _ask(
             f"{mover.name} takes a token of {place} and puts it back, which does not restart "

@@ -4,7 +4,6 @@ The arcs of these nets have two natural readings. Age replacement and block repl
 arcs, for example, and so have a watchdog and a periodic inspection.
 """
 
-import re
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import replace
@@ -34,11 +33,12 @@ from spn.core.net.model import (
     timed_transitions,
     transition_index,
 )
-from spn.core.net.names import get_array, get_arrays, get_statement, name_arrays, write_wildcards
+from spn.core.net.names import get_array, get_arrays, get_statement, list_indices, name_arrays
 from spn.core.net.queues import list_changes
 from spn.core.net.timers import index_arms, job_input
 from spn.core.net.token_clocks import find_side_conditions, group_by_arc, is_ageing
-from spn.structural.lint.questions import Answer, accept, add, ask, write_relative
+from spn.structural.lint.questions import Answer, accept, add, ask
+from spn.structural.lint.references import list_hidden, write_nodes, write_relative
 from spn.structural.token_identity import may_exceed
 
 MAX_INSTANT = 200  # markings that are examined within one instant
@@ -159,11 +159,12 @@ class _Clock:
         if has_conditions or not ways:
             ways.append(place)
         repairs = {
-            f"write `memory {t.memory} in {self._write(p)}` for {get_array(t.name)}": (
-                f"the same token goes on after it has waited in {get_array(p)}"
+            f"write `memory {t.memory} in {self._write(places)}` for {get_array(t.name)}": (
+                f"the same token goes on after it has waited in {array}"
             )
-            for p in ways
-            if self._can_follow([p])
+            for array, places in group_pairs((get_array(p), p) for p in ways).items()
+            if self._can_follow(list(dict.fromkeys(places)))
+            and not list_hidden(self.net, places, t)
         }
         default = "the delay ends when its token leaves" if t.timer else "any next token goes on"
         yield _ask(
@@ -179,10 +180,9 @@ class _Clock:
         kept = partial(replace, memory=Memory.RESUME, kept_in=tuple(places))
         return not check_arms(change_timed(self.net, self.arms, kept))
 
-    def _write(self, place: str) -> str:
-        """Return how the statement of `t` names a place, or all the places of its array."""
-        name = write_relative(place, self.t)
-        return write_wildcards(name) if re.search(r"\[\d", name) else name
+    def _write(self, places: Iterable[str]) -> str:
+        """Return how the statement of `t` lists some places."""
+        return ", ".join(write_nodes(self.net, places, self.t))
 
     def ask_about_loop(self) -> Iterator[Diagnostic]:
         """Ask about a deadline or wear whose token leaves, and returns on a loop that it would end."""
@@ -203,8 +203,8 @@ class _Clock:
             u for u in self._list_takers(inside) if inside.isdisjoint(find_arc_places(u, OUTPUT))
         )
         if is_deadline and any(exits):
-            places = dict.fromkeys(map(self._write, (*sorted(self.places), *loop)))
-            inputs = " or ".join(f"any {p}" if "*" in p else p for p in places)
+            places = write_nodes(self.net, (*sorted(self.places), *loop), t)
+            inputs = " or ".join(f"any {p}" if "*" in list_indices(p) else p for p in places)
             repair = (
                 f"let {get_array(t.name)} take from `{inputs}`",
                 "one deadline covers all attempts",
@@ -213,12 +213,14 @@ class _Clock:
                 repair = f"{repair[0]}, with `servers inf`", repair[1]
         elif not (is_deadline or t.timer or find_arc_places(t, FLUSH)):
             loop = self._find_own_loop(first) or loop
-            kept_in = ", ".join(dict.fromkeys(map(self._write, loop)))
+            kept_in = self._write(loop)
             repair = add(f"memory resume in {kept_in}", t), "the delay goes on, as wear does"
         else:
             return
         if not self._can_follow(loop):
             repair = ONE_TOKEN, repair[1]
+        elif hidden := list_hidden(self.net, loop, t):
+            repair = f"move {name_arrays(hidden)} into the component of {self.name}", repair[1]
         yield _ask(
             t,
             f"a token can leave {name_arrays(sorted(self.places))} and return through "

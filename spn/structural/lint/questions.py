@@ -11,12 +11,13 @@ from spn.core.grouping import group_pairs
 from spn.core.net.model import Acceptance, Place, Transition
 from spn.core.net.names import get_array, get_statement, quote_steps, write_wildcards
 from spn.core.source import Span
+from spn.structural.lint.references import get_instance
 
 Answer = tuple[str, str]  # what to write, and when that is right, as a clause that follows "if"
 
 MAX_NAMED = 3  # nodes in a message
 _ADDITION = re.compile(
-    r"^ +add (?:`(.+)` to (?!the `)(.+)|the line `(.+)`)\n +if (.+)", re.MULTILINE
+    r"^ +add (?:`(.+)` to (?!the `)(.+)|the line `(.+)`.*)\n +if (.+)", re.MULTILINE
 )
 _ACCEPT = re.compile(r"`accept (W\d+) : (.*)`")
 
@@ -53,27 +54,8 @@ def add(clause: str, node: Place | Transition) -> str:
 def accept(code: str, node: Place | Transition) -> str:
     """Return the answer that the net is right as it is. `node` must come first in the question."""
     name = write_wildcards(node.name)
-    return f"add the line `accept {code} : {quote_steps(name) if node.span else name}`"
-
-
-def write_relative(name: str, user: Transition) -> str:
-    """Return how the statement of `user` names another node.
-
-    For ``w[2].reply[3]``, the statement ``retry[k in 1..n]`` of ``w[2].retry[3]`` has ``reply[k]``.
-    """
-    instance, dot, own = get_statement(user.name).rpartition(".")
-    name = get_statement(name)
-    if user.span is None:
-        return name
-    if f"`{user.name}`" in user.span.text:  # A flat file has neither instances nor arrays.
-        return quote_steps(name)
-    name = quote_steps(name.removeprefix(instance + dot))
-    index = own.partition("[")[2].removesuffix("]")
-    written = re.match(r"[^:\[]*\[([^:]*)\]", user.span.text)
-    if not (index and written):
-        return name
-    variables = re.sub(r" in [^,]*", "", written[1])
-    return name.replace(f"[{index}]", f"[{variables}]")
+    where = " outside the component" if get_instance(node) else ""
+    return f"add the line `accept {code} : {quote_steps(name) if node.span else name}`{where}"
 
 
 def list_additions(question: Diagnostic) -> Iterator[tuple[str, str, str]]:

@@ -25,7 +25,8 @@ from spn.core.net.model import (
 from spn.core.net.names import get_array, get_arrays, name_arrays
 from spn.structural.bounds import bounds, enabling_limit, refilled_once
 from spn.structural.incidence import constant
-from spn.structural.lint.questions import accept, add, ask, write_relative
+from spn.structural.lint.questions import accept, add, ask
+from spn.structural.lint.references import write_nodes, write_relative
 from spn.structural.lint.witnesses import (
     find_witnessed,
     is_bounded,
@@ -178,7 +179,7 @@ def ask_about_resources(net: Net) -> Iterator[Diagnostic]:
         rivals = name_arrays(u.name for u in suspects[place])
         if len(get_arrays(u.name for u in suspects[place])) == 1:
             rivals = f"the copies of {rivals}"
-        inputs = ", ".join(write_relative(p, t) for p in count_inputs(t))
+        inputs = ", ".join(write_nodes(net, count_inputs(t), t))
         own = write_relative(t.name, t)
         if not re.fullmatch(r"\w+(\[\D.*\])?", own):  # It is quoted, or from a flat file.
             own = "_".join(re.findall(r"\w+", own))
@@ -193,7 +194,7 @@ def ask_about_resources(net: Net) -> Iterator[Diagnostic]:
                 f"a token of {place} serves one job at a time",
             ),
             (
-                f"write `?{write_relative(place, t)}` in place of its input and output",
+                f"write `?{write_nodes(net, [place], t)[0]}` in place of its input and output",
                 f"{place} is only a condition",
             )
             if _borrows(t, place)
