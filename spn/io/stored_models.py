@@ -20,6 +20,7 @@ from spn.core.immutable import immutable
 
 Texts = Mapping[str, str]  # by names such as "library/worker.spn"
 MAX_NAMED = 3  # files in a message
+REFUSALS = ("E0720", "E0721", "E0722", "E0723")  # of a checkpoint, which then does not continue
 
 
 @immutable()
@@ -85,8 +86,8 @@ def substitute(substitution: Substitution | None) -> Iterator[None]:
     try:
         yield
     except SpnError as error:
-        if substitution and (note := substitution.describe()):
-            first, *others = error.diagnostics
+        first, *others = error.diagnostics
+        if substitution and first.code not in REFUSALS and (note := substitution.describe()):
             SpnError.__init__(error, replace(first, notes=(*first.notes, note)), *others)
         raise
     finally:

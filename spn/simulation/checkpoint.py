@@ -40,7 +40,8 @@ from spn.simulation.record import BatchBoundary, FinalState, Handover, Record, R
 NUMBER = 10  # of the format, which 0.4.0 was the first release to write
 FORMAT = b"spn checkpoint %d\n" % NUMBER
 
-LATER_KEYS = ("revision", "models", "parameters", "results")  # 0.7.0 would crash on them in "of".
+# 0.7.0 would crash on these in "of".
+LATER_KEYS = ("revision", "models", "parameters", "values", "results")
 
 Arrays = Mapping[str, NDArray[Any]]
 
@@ -49,7 +50,8 @@ Arrays = Mapping[str, NDArray[Any]]
 class Identity:
     """The simulation that a checkpoint belongs to, and the software that ran it.
 
-    ``parameters`` and ``results`` are formatted for messages. Up to 0.8.0, files had neither.
+    ``parameters`` and ``results`` are formatted for messages, and ``values`` has the parameters in
+    base units. Up to 0.8.0, files had none of these.
     """
 
     version: str
@@ -61,6 +63,7 @@ class Identity:
     options: Mapping[str, Any]
     models: StoredModels
     parameters: Mapping[str, str] = field(default_factory=dict)
+    values: Mapping[str, float] = field(default_factory=dict)
     results: Mapping[str, str] = field(default_factory=dict)
 
     @property
@@ -77,6 +80,7 @@ def _identify(model: Model, seed: int, options: Mapping[str, Any]) -> Identity:
         **asdict(writer),
         models=StoredModels(version, list_bundled(model)),
         parameters={p.name: p.format_value(model.unitless) for p in model.parameters},
+        values={p.name: float(p.value) for p in model.parameters},
         numpy=np.__version__,
         model=model.name or model.net.name,
         digest=digest(model),
@@ -241,9 +245,9 @@ def _explain_other_model(stored: Identity, current: Identity) -> tuple[str, str]
     if edited := [n for n, text in changed if current.models.texts.get(n, text) != text]:
         remedy = "name the bundled model without the folder of the installation, as in sgd/ring.spn"
         return stored.models.describe_change(edited), remedy
-    shared = {n: x for n, x in current.parameters.items() if n in stored.parameters}
-    if values := _list_differences({n: stored.parameters[n] for n in shared}, shared):
-        return "; ".join(values), "use the original parameters"
+    if names := [n for n, x in current.values.items() if stored.values.get(n, x) != x]:
+        causes = (f"its {n} is {stored.parameters[n]}, not {current.parameters[n]}" for n in names)
+        return "; ".join(causes), "use the original parameters"
     cause = f"the net, parameters or measures of {current.model} have changed"
     remedy = "use the original files and parameters"
     if stored.writer != current.writer:

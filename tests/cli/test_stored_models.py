@@ -263,6 +263,21 @@ def test_another_parameter_is_named(library):
         simulate(api.load("sgd/all_reduce.spn", workers=3))
 
 
+def test_a_parameter_in_another_unit_is_not_blamed(spn):
+    text = "param load : 1/s = 3/s  timed t : -> ~ exp(rate = load)  measure x = throughput(t)"
+    simulate(api.parse(text, load="180/min"))
+    with pytest.raises(api.DataError, match=r"the net, parameters or measures of .* have changed"):
+        simulate(api.parse(text.replace("= load", "= 2 * load")))
+
+
+def test_a_refused_checkpoint_is_not_said_to_continue(spn, library):
+    command = ("simulate", "sgd/all_reduce.spn", "--checkpoint", "run", "--precision", "5%")
+    spn(*command, "-p", "workers=2")
+    library.slow_down()
+    error = " ".join(spn(*command, "-p", "workers=3").err.split())
+    assert "its workers is 2, not 3" in error and "continues with" not in error
+
+
 def test_a_new_parameter_without_effect_keeps_the_points(spn, monkeypatch):
     api.sweep("mm1k.spn", {"room": [1, 2]}, checkpoint="run")
     monkeypatch.setattr(corrections, "__version__", "9.0.0")
