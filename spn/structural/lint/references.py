@@ -22,7 +22,8 @@ def get_instance(node: Place | Transition) -> str:
 
 def _is_flat(node: Place | Transition) -> bool:
     """Return whether a statement has the full name in backquotes, as in an exported file."""
-    return node.span is not None and f"`{get_statement(node.name)}`" in node.span.text
+    text = node.span.text if node.span else ""
+    return any(f"`{name}`" in text for name in (node.name, get_statement(node.name)))
 
 
 def _get_index(t: Transition) -> tuple[str, str]:
