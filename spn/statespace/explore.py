@@ -11,7 +11,6 @@ import numpy as np
 
 from spn.core.arrays import Floats, Ints, sum_rows
 from spn.core.compiled import CompiledNet, compile_net
-from spn.core.compiled.dependency import MAX_TOKENS
 from spn.core.expr.nodes import (
     COMPARISONS,
     Binary,
@@ -24,7 +23,7 @@ from spn.core.expr.nodes import (
 )
 from spn.core.measure import FiringRate, Reward, TimeAverage
 from spn.core.net import semantics
-from spn.core.net.model import Net, transition_index
+from spn.core.net.model import MAX_TOKENS, Net, transition_index
 from spn.core.net.semantics import Rules
 from spn.statespace.packing import Markings, pack_markings
 from spn.statespace.space import LARGE, Graph, Limits, Rates, StateSpace, compressed

@@ -16,11 +16,10 @@ from spn import kernels
 from spn.core import budget
 from spn.core.arrays import Floats, Ints
 from spn.core.compiled import CompiledNet
-from spn.core.compiled.dependency import MAX_TOKENS
 from spn.core.errors import LimitExceededError, NotApplicableError, SpnError, make_error
 from spn.core.expr.nodes import has_power
 from spn.core.net import semantics
-from spn.core.net.model import Marking, Net, initial_marking, timed_transitions
+from spn.core.net.model import MAX_TOKENS, Marking, Net, initial_marking, timed_transitions
 from spn.kernels import Status
 from spn.statespace.limits import Watch
 from spn.statespace.packing import Markings, fields

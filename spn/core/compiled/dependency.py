@@ -4,10 +4,19 @@ from collections.abc import Container, Mapping
 from typing import NamedTuple
 
 from spn.core.expr.nodes import ONE, Node, Number, places_of
-from spn.core.net.model import FLUSH, INPUT, OUTPUT, Arc, ArcKind, Net, Transition, cached_by_net
+from spn.core.net.model import (
+    FLUSH,
+    INPUT,
+    MAX_TOKENS,
+    OUTPUT,
+    Arc,
+    ArcKind,
+    Net,
+    Transition,
+    cached_by_net,
+)
 
 UNLIMITED = 2**62  # as in spn/kernels/common.pxd
-MAX_TOKENS = 2**53  # expressions read token counts as doubles
 _SIGNS = {INPUT: -1, OUTPUT: 1}
 
 

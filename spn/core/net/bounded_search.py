@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 
 from spn.core import budget
 from spn.core.net import semantics
-from spn.core.net.model import Marking, Net, Timed, initial_marking, transition_index
+from spn.core.net.model import MAX_TOKENS, Marking, Net, Timed, initial_marking, transition_index
 from spn.core.net.semantics import Rules
 
 MAX_MARKINGS = 150
@@ -49,6 +49,8 @@ def _visit(r: Rules, m: Marking) -> Visit:
     budget.spend(5 * len(r.transitions))
     enabled = [t for t, _ in semantics.enabled_immediates(r, m)]
     vanishing = bool(enabled)
+    if max(m, default=0) > MAX_TOKENS:  # Counts that are squared would soon fill the memory.
+        return m, vanishing, []
     if not vanishing:
         enabled = [
             t

@@ -2,11 +2,10 @@
 
 from collections.abc import Iterator, Sequence
 
-from spn.core.compiled.dependency import MAX_TOKENS
 from spn.core.errors import AnalysisError, SpnError, make_error
 from spn.core.measure import FiringRate, Reward, TimeAverage
 from spn.core.net import semantics
-from spn.core.net.model import Marking, Net
+from spn.core.net.model import MAX_TOKENS, Marking, Net
 from spn.simulation.engines.rewards import evaluate_reward
 
 

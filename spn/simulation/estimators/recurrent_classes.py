@@ -14,7 +14,6 @@ from collections.abc import Iterator, Mapping
 import numpy as np
 
 from spn.core.compiled.clocks import is_positive_constant
-from spn.core.compiled.dependency import MAX_TOKENS
 from spn.core.errors import SpnError
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import constant
@@ -22,6 +21,7 @@ from spn.core.grouping import index_items
 from spn.core.immutable import immutable
 from spn.core.net import semantics
 from spn.core.net.model import (
+    MAX_TOKENS,
     OUTPUT,
     Marking,
     Net,

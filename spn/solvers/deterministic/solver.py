@@ -174,7 +174,7 @@ def _solve_schedule(model: Model, options: DeterministicSolver) -> Result:
     try:
         graph = explore(model.net, options.max_states, growing=not queries.special_queries(model))
     except TooManyStatesError as error:
-        raise state_limit_error(model.net, error.state, options.max_states) from None
+        raise state_limit_error(model.net, error, options.max_states) from None
     limits = _find_limits(model, graph.growth) if graph.growth else {}
     solution = _Solution(drop_measures(model, limits), graph)
     measures = {}

@@ -23,6 +23,7 @@ from spn.solvers.deterministic.steps import (
     TANGIBLE,
     ZERO,
     Departure,
+    LargeStateError,
     State,
     Steps,
     TooManyStatesError,
@@ -76,7 +77,7 @@ def explore(net: Net, max_states: int, *, growing: bool = False) -> Graph:
             if growth is not None:
                 return replace(g, growth=growth)
     if not search.expand(max_states):
-        raise TooManyStatesError(search.states[-1])
+        raise search.too_large or TooManyStatesError(search.states[-1])
     return search.graph()
 
 
@@ -89,6 +90,7 @@ class _Search:
         self.states = [first]
         self.number = {first: 0}
         self.branches = 0
+        self.too_large: LargeStateError | None = None
         self.after: list[Departure] = []
         self.targets: list[tuple[int, ...]] = []
         self.gains: list[tuple[Mapping[int, int], ...]] = []
@@ -100,7 +102,11 @@ class _Search:
             if max(len(self.states), self.branches // BRANCHES_PER_STATE) > max_states:
                 return False
             at = len(self.after)
-            step = self.steps.after(self.states[at])
+            try:
+                step = self.steps.after(self.states[at])
+            except LargeStateError as error:  # The long run may still be known if places grow.
+                self.too_large = error
+                return False
             self.after.append(step)
             self.branches += len(step.branches)
             self.targets.append(tuple(self._index(b.state) for b in step.branches))
@@ -415,12 +421,21 @@ def _next_timed_state(g: Graph, i: int) -> int | None:
     return successors[0] if len(successors) == 1 else None
 
 
-def state_limit_error(net: Net, state: State, max_states: int) -> SpnError:
+def state_limit_error(net: Net, error: TooManyStatesError, max_states: int) -> SpnError:
     """Build the error for the state limit, naming the fullest places."""
     full = sorted(
-        ((k, p) for p, k in zip(net.places, state.marking, strict=True) if k), key=lambda x: -x[0]
+        ((k, p) for p, k in zip(net.places, error.state.marking, strict=True) if k),
+        key=lambda x: -x[0],
     )[:3]
     marking = ", ".join(f"{p.name}={k}" for k, p in full) or "(empty)"
+    if isinstance(error, LargeStateError):
+        return make_error(
+            LimitExceededError,
+            "E0671",
+            f"no schedule: a state has more than {error.excess}",
+            help="check whether the net grows without bound; otherwise count tokens in larger units",
+            notes=(f"its fullest places: {marking}",),
+        )
     return make_error(
         LimitExceededError,
         "E0671",

@@ -18,12 +18,21 @@ from spn.core.grouping import index_items
 from spn.core.immutable import immutable
 from spn.core.net import semantics
 from spn.core.net.interruptions import find_interruptible
-from spn.core.net.model import Marking, Memory, Net, Timed, initial_marking, transition_index
+from spn.core.net.model import (
+    MAX_TOKENS,
+    Marking,
+    Memory,
+    Net,
+    Timed,
+    initial_marking,
+    transition_index,
+)
 from spn.solvers.deterministic.sharing import link_rates
 
 ZERO = Fraction(0)
 ONE = Fraction(1)
 MAX_DENOMINATOR = 10**6  # of a probability that is kept as a double
+MAX_CLOCKS = 10_000  # in one state; each state holds a copy of them all
 TANGIBLE = 0
 SETTLING = 1
 BEGINNING = 2
@@ -82,6 +91,14 @@ class TooManyStatesError(Exception):
         self.state = state
 
 
+class LargeStateError(TooManyStatesError):
+    """One state is too large. `excess` says what it has too much of."""
+
+    def __init__(self, state: State, excess: str) -> None:
+        super().__init__(state)
+        self.excess = excess
+
+
 def rational_probability(p: float) -> Fraction:
     """Convert a probability to a fraction, with a small denominator if one rounds to it."""
     near = Fraction(p).limit_denominator(MAX_DENOMINATOR)
@@ -92,7 +109,8 @@ class Steps:
     """The successor function of a net with discrete delays.
 
     `rounded` is set once an irrational quantity has been replaced by its decimal value.
-    A step with more than `max_states` successors raises TooManyStatesError.
+    A step with more than `max_states` successors raises TooManyStatesError. With such a limit, a
+    state with too many tokens or clocks raises LargeStateError.
     """
 
     def __init__(self, net: Net, max_states: float = math.inf) -> None:
@@ -241,8 +259,13 @@ class Steps:
     # --- settling ---------------------------------------------------------------------------------
 
     def _settling_step(self, s: State) -> Departure:
+        is_limited = self.max_states < math.inf
+        if is_limited and max(s.marking, default=0) > MAX_TOKENS:
+            raise LargeStateError(s, "2^53 tokens in a place")
         choices = semantics.enabled_immediates(self.rules, s.marking)
         if not choices:
+            if is_limited and sum(self.needed(s.marking)) > MAX_CLOCKS:
+                raise LargeStateError(s, f"{MAX_CLOCKS:,} running clocks")
             return Departure(ZERO, tuple(self._update_clocks(s)), {})
         if interrupted := self.list_interrupted(s):
             return Departure(ZERO, tuple(self._interrupt(interrupted[0], s)), {})
@@ -294,6 +317,11 @@ class Steps:
             yield Branch(p, State(TANGIBLE, s.marking, clocks))
 
     def _adjust(self, t: int, own: Clocks, n: int, s: State) -> dict[Clocks, Fraction]:
+        if (missing := n - len(own.running)) > 1 and len(self.atoms[t]) == 1 and not own.suspended:
+            # Equal clocks are sorted in together, since one at a time takes quadratic time.
+            budget.spend(20 * missing)
+            ((_, new),) = self._start_clock(t, Clocks(), s.marking)
+            return {Clocks(tuple(sorted(own.running + new.running * missing))): ONE}
         outcomes = {own: ONE}
         for _ in range(len(own.running) - n):
             outcomes = self._spread(outcomes, lambda c: self._stop_clock(t, c), s)

@@ -11,6 +11,7 @@ from spn.viz.tokengame.steps import Steps
 
 MAX_AT_ONCE = 1000  # firings per request
 MAX_GAMES = 16  # concurrent games
+MAX_CLOCKS = 10_000  # With more, each firing is slow, so a request gets only one.
 MAX_CACHED_MARKINGS = 100_000
 
 
@@ -57,6 +58,8 @@ class Game:
             frames.append(
                 self.view.fired(self.now(), self.steps.last, before, chosen=forced is not None)
             )
+            if sum(len(s.running) for s in self.steps.stations.values()) > MAX_CLOCKS:
+                break
         return frames
 
     def _step(self, chosen: int | None) -> bool:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from spn.core.arrays import Floats
 from spn.core.errors import AnalysisError, DataError, ModelError, SpnError, make_error, suggest
+from spn.core.formatting import count
 from spn.core.immutable import immutable
 from spn.core.measure import RunningClocks
 from spn.core.model import Property
@@ -54,7 +55,7 @@ def record_run(view: View, seed: int, firings: int) -> Recording:
     ending = (
         "Nothing can fire any more."
         if frames[-1]["end"]
-        else f"The recording ends here, after {firings:,} firings."
+        else f"The recording ends here, after {count(len(frames) - 1, 'firing')}."
     )
     return Recording(f"A run with seed {seed}.", frames, ending)
 
