@@ -402,6 +402,14 @@ class Profile:
         return 2 if self.size and math.isclose(stored_bytes, 2 * self.size, rel_tol=0.05) else 1
 
     @property
+    def first_bucket(self) -> float | None:
+        """A limit that closes the first bucket where the trace shows it, if that has buckets."""
+        if "bucket" not in self.settings or self.schedule is None:
+            return None
+        sent = float(self.schedule.payloads[self.schedule.is_gradient][0])
+        return min(sent / self.settings.get("compression", 1), self.settings["bucket"])
+
+    @property
     def lacks_no_sync(self) -> bool:
         """Whether the job exchanges its gradients in every pass, although once would do."""
         can_defer = Trait.BUCKETS in self.traits and self.passes > 1

@@ -551,9 +551,8 @@ def _find_bucket_limits(inputs: Inputs, job: Profile, model: Mechanism) -> Bucke
     traced = job.settings.get("bucket")
     if inputs.settings.bucket not in (None, traced):
         first = bucket = inputs.settings.bucket or 0.0
-    elif traced is not None and job.schedule:
-        sent = job.schedule.payloads[job.schedule.is_gradient] / job.settings.get("compression", 1)
-        first, bucket = min(float(sent[0]), traced), traced
+    elif traced is not None:
+        first, bucket = job.first_bucket or traced, traced
     elif "bucket" in model.own_declarations:
         first = bucket = model.read_default("bucket", size=size)
     else:

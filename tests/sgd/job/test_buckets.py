@@ -71,3 +71,12 @@ def test_a_stated_size_applies_to_the_first_bucket_too(tmp_path, params):
 def test_a_traced_job_keeps_its_first_bucket(tmp_path):
     prediction = spn.predict(write_job(tmp_path, 2), workers=4, **QUICK)
     assert prediction["step_time"][0] == pytest.approx(step_time(4), rel=5e-3)
+
+
+def test_a_traced_run_keeps_its_first_bucket_in_a_validation(tmp_path):
+    (tmp_path / "run").mkdir()
+    write_job(tmp_path / "run", 2)
+    options = {"workers": 2, "bandwidth": BANDWIDTH, "params": {"contention": 0}}
+    prediction = spn.predict(write_job(tmp_path), validate=tmp_path / "run", **options, **QUICK)
+    (run,) = prediction.validation
+    assert abs(run.error) < 5e-3

@@ -78,7 +78,14 @@ def describe_validation(runs: Sequence[HeldOutRun]) -> tuple[str, str]:
 
 
 def _format_setting(name: str, value: object) -> str:
-    units = {"compute": TIME, "update": TIME, "size": DATA, "bucket": DATA, "bandwidth": BANDWIDTH}
+    units = {
+        "compute": TIME,
+        "update": TIME,
+        "size": DATA,
+        "bucket": DATA,
+        "first_bucket": DATA,
+        "bandwidth": BANDWIDTH,
+    }
     if name in units and isinstance(value, int | float):
         value = format_quantity(value, units[name])
     return f"{name}={value}"

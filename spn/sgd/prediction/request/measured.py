@@ -353,6 +353,8 @@ def _undo_changes(job: Profile, modelled: Profile, inputs: Inputs) -> Row:
     bucket = job.settings.get("bucket", DEFAULT_BUCKET)
     if bucket != inputs.params.get("bucket", modelled.settings.get("bucket", DEFAULT_BUCKET)):
         row["bucket"] = bucket
+    if job.first_bucket and ("bucket" in row or job.first_bucket != modelled.first_bucket):
+        row["first_bucket"] = job.first_bucket
     # A given rate replaces that of the modelled trace. A larger run is taken to test it.
     if job.link and "bandwidth" in inputs.params and job.workers <= modelled.workers:
         row["bandwidth"] = job.link.bandwidth

@@ -427,8 +427,8 @@ def _structural_assumptions(
         yield Assumption("no_sync()", "true", "true", "assumed", note)
     is_stated = "bucket" in job.settings or "first_bucket" in inputs.params
     if not is_stated and configuration.values.get("first_bucket") == DEFAULT_FIRST_BUCKET:
-        text = format_quantity(DEFAULT_FIRST_BUCKET, DATA)
-        note = "as in DDP without a bucket_cap_mb; otherwise give that as -p bucket=SIZE"
+        text = f"{format_quantity(DEFAULT_FIRST_BUCKET, DATA)} (the job sets no bucket_cap_mb)"
+        note = "otherwise give that size as -p bucket=SIZE, which applies to all buckets"
         yield Assumption("first_bucket", DEFAULT_FIRST_BUCKET, text, "assumed", note)
     other = average_other_collectives(job)
     if other > NEGLIGIBLE * job.step_time and not configuration.follows_schedule:
