@@ -11,6 +11,7 @@ first block, and its gradients leave after the last, although the head computes 
 ``spn record`` lists the blocks. A trace alone does not show them.
 """
 
+import math
 from typing import NamedTuple
 
 import numpy as np
@@ -18,6 +19,9 @@ import numpy as np
 from spn.core.arrays import Floats, Ints
 from spn.sgd.job.profile import Recording
 
+# A net with more blocks takes long to simulate. The value is a judgement, which keeps models of up to
+# about 30 billion parameters whole.
+MAX_BLOCKS = 48
 SAME_SHARE = 1e-9  # of all gradients; sums of bytes differ by less only through rounding
 
 
@@ -26,6 +30,12 @@ class Units(NamedTuple):
 
     weights: Floats
     gradients: Floats
+
+    def merge_blocks(self) -> Units:
+        """Join equally many neighbouring blocks, so that at most `MAX_BLOCKS` remain."""
+        blocks = len(self.weights) - 2
+        starts = [0, *range(1, blocks + 1, math.ceil(blocks / MAX_BLOCKS)), blocks + 1]
+        return Units(*(np.add.reduceat(shares, starts) for shares in self))
 
     def count_gradients(self, sizes: Floats) -> Ints | None:
         """Return how many gradients are complete after each layer of the backward pass.

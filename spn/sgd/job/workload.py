@@ -163,6 +163,7 @@ def build_units(job: Profile, length: float) -> Workload | None:
     """
     if (units := find_units(job.recording)) is None:
         return None
+    units = units.merge_blocks()
     forward, by_tensor, sizes = _measure_tensors(select_training(job.steps), job)
     if (counts := units.count_gradients(sizes)) is None:
         return None

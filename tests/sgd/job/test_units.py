@@ -26,6 +26,12 @@ def test_gradients_are_assigned_to_the_blocks(sizes, counts):
     assert counts == (found if found is None else found.tolist())
 
 
+def test_many_blocks_are_merged_apart_from_the_root():
+    shares = np.array([26, *[1] * 100, 0]) / 126
+    merged = Units(shares, shares).merge_blocks()
+    assert (126 * merged.weights).tolist() == pytest.approx([26, *[3] * 33, 1, 0])
+
+
 def record(folder, block=BLOCK, **facts):
     """Write three blocks of 10 MB after an embedding of 25 MB. Each computes for 10 + 20 ms."""
     events = make_events(folder)
