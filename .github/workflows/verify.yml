@@ -25,7 +25,7 @@ jobs:
       - run: python -m pip install -e ".[test]" --group outside
       - name: Fail if an outside program is missing, because its tests would be skipped
         run: |
-          python -c "import accelerate, cvc5, deepspeed, lightning, lxml.etree, mpi4py.MPI, pm4py, simpy, stormpy, torch, transformers"
+          python -c "import accelerate, cvc5, deepspeed, lightning, lxml.etree, mpi4py.MPI, peft, pm4py, simpy, stormpy, torch, torchvision, transformers"
           mpiexec --version
           pdflatex --version
           google-chrome --version
