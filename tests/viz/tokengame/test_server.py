@@ -6,6 +6,7 @@ import re
 import signal
 import subprocess
 import sys
+import tempfile
 from collections.abc import Iterator
 from http.client import HTTPConnection
 from pathlib import Path
@@ -129,15 +130,20 @@ def test_conflicting_options(spn: Run, more: list[str], message: str) -> None:
     assert done.code in (2, 3) and message in done.err
 
 
+@pytest.fixture
+def home():
+    """A folder with a shorter path than tmp_path, since that of a socket has at most 107 bytes."""
+    with tempfile.TemporaryDirectory() as folder:
+        yield Path(folder)
+
+
 @pytest.mark.heavy
 @pytest.mark.skipif(sys.platform != "linux", reason="needs signals, and a file in the home folder")
 @pytest.mark.parametrize(
     ("command", "name", "is_group"),
     [("watch", "SIGTERM", False), ("play", "SIGTERM", True), ("watch", "SIGHUP", True)],
 )
-def test_a_signal_leaves_no_workers_and_no_files(tmp_path: Path, command, name, is_group) -> None:
-    home = tmp_path / "home"
-    home.mkdir()
+def test_a_signal_leaves_no_workers_and_no_files(tmp_path, home, command, name, is_group) -> None:
     # This browser never reads the file that leads to the page.
     environment = os.environ | {"HOME": str(home), "TMPDIR": str(home), "BROWSER": "true"}
     with subprocess.Popen(
