@@ -258,7 +258,6 @@ class Weights:
             {
                 "trainable_bytes": self.count_whole_bytes(block & self.trained),
                 "frozen_bytes": self.count_whole_bytes(block & frozen),
-                "tensors": len(block),
             }
             for block in max(
                 repeated, key=lambda b: sum(map(self.count_whole_bytes, b)), default=[]

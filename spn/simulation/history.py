@@ -333,7 +333,7 @@ SINKS: dict[str, type[_Csv | _Parquet]] = {".csv": _Csv, ".parquet": _Parquet}
 
 
 @strict_keywords
-def write_path(  # noqa: PLR0913
+def write_path(  # noqa: PLR0913 (one keyword for each option)
     model: Model,
     file: StrPath,
     horizon: float,

@@ -334,7 +334,7 @@ class _File:
 
 
 @strict_keywords
-def write_timeline(  # noqa: PLR0913
+def write_timeline(  # noqa: PLR0913 (one keyword for each option)
     model: Model,
     file: StrPath,
     horizon: float,

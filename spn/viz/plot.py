@@ -128,7 +128,7 @@ class Plot:
         return self.render("svg").decode()
 
 
-def plot(  # noqa: PLR0913
+def plot(  # noqa: PLR0913 (one keyword for each option)
     table: ResultTable | History,
     path: StrPath | None = None,
     *,

@@ -164,6 +164,16 @@ def test_no_answer_names_a_place_that_the_component_cannot_see():
     assert "move shed into the component" in model.questions[0].help and check_answers(model)
 
 
+def test_no_answer_names_a_transition_that_the_component_cannot_see():
+    text = """place waiting = 1
+        timed reply : waiting -> waiting ~ lognormal(mean = 2 s, cv = 1) servers 1 resets c.retry
+        component Client(w : place{}) {{ timed retry : w -> w ~ det(3 s) servers 1 {} }}
+        use Client c(waiting{})"""
+    model = spn.parse(text.format("", "", ""))
+    assert "pass reply to the component" in model.questions[0].help and check_answers(model)
+    assert not spn.parse(text.format(", t : transition", "resets t", ", reply")).questions
+
+
 def list_examples():
     """Yield the example of each question in the catalogue, and the models that leave one open."""
     page = (DATA.parents[1] / "docs/reference/errors/questions.md").read_text(encoding="utf-8")

@@ -111,9 +111,8 @@ def branch_series(traced, sent):
 
 
 _WIRE = {"bandwidth": "100 Mbit/s"}
-_BUCKET = {
-    "bucket": "25 MiB"
-}  # These jobs state DDP's usual size, and so lack its small first bucket.
+# These jobs state DDP's usual size, and so lack its small first bucket.
+_BUCKET = {"bucket": "25 MiB"}
 _VARIANTS = {
     "ddp_b25": {"params": _BUCKET},
     "ddp_small": {"params": {"bucket": "0.25 MiB"}},

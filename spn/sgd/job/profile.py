@@ -59,7 +59,6 @@ class Block(NamedTuple):
 
     trainable_bytes: int
     frozen_bytes: int
-    tensors: int
 
 
 @immutable(kw_only=True, eq=False)

@@ -57,7 +57,7 @@ def find_units(recording: Recording) -> Units | None:
     """Return the units of a recorded model, or None if it has no repeated blocks."""
     if not (recording.blocks and recording.sizes.get("trainable_bytes")):
         return None
-    trained, frozen = np.transpose([block[:2] for block in recording.blocks])
+    trained, frozen = np.transpose(recording.blocks)
     all_trained = recording.sizes["trainable_bytes"]
     all_weights = all_trained + recording.sizes.get("frozen_bytes", 0)
 

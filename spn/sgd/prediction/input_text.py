@@ -18,6 +18,7 @@ _INPUT_PHRASES = {
     "update 0 s": "no separate optimizer time",
     "no_sync() true": "gradients are exchanged only in the last pass",
     "global_batch grows": "the global batch grows with the workers (-p global_batch=N fixes it)",
+    "wrapping blocks": "FSDP wraps each repeated block",
     "overlap true": "communication overlaps computation",
     "overlap false": "communication does not overlap computation",
     "master_weights true": "32-bit master weights",

@@ -33,7 +33,7 @@ from spn.core.net.timers import (
 from spn.core.net.token_clocks import find_clocked_places, is_ageing
 from spn.structural.incidence import constant
 from spn.structural.lint.questions import MAX_NAMED, Answer, accept, add, ask
-from spn.structural.lint.references import write_nodes, write_relative
+from spn.structural.lint.references import get_instance, write_nodes, write_relative
 from spn.structural.token_identity import may_exceed, may_leave_tokens, may_meet, serves_several
 
 OWN_PLACE = "let an immediate transition move the jobs in service to a place of their own"
@@ -106,6 +106,18 @@ def _check_reset(
         )
 
 
+def _advise_reset(net: Net, mover: Transition, clocks: Iterable[Timed]) -> str:
+    """Return the answer that lets `mover` restart some transitions."""
+    names = [t.name for t in clocks]
+    if all(name.startswith(get_instance(mover)) for name in names):
+        return add(f"resets {', '.join(write_nodes(net, names, mover))}", mover)
+    # A component cannot name a transition outside it.
+    return (
+        f"pass {get_array(names[0])} to the component of {get_array(mover.name)} as an argument of "
+        "type `transition`, and name that argument in `resets`"
+    )
+
+
 def _check_self_loop(
     net: Net, mover: Transition, place: str, clocks: Iterable[Timed]
 ) -> Iterator[Diagnostic]:
@@ -119,13 +131,7 @@ def _check_self_loop(
     if names := _name_first(kept):
         # The message names only the first few, but an answer covers their whole array.
         repairs = (
-            (
-                add(
-                    f"resets {', '.join(write_nodes(net, (t.name for t in arrays[x]), mover))}",
-                    mover,
-                ),
-                f"{x} starts again, as after a retry",
-            )
+            (_advise_reset(net, mover, arrays[x]), f"{x} starts again, as after a retry")
             for x in dict.fromkeys(map(get_array, names))
         )
         yield _ask(

@@ -427,8 +427,8 @@ def _structural_assumptions(
         yield Assumption("no_sync()", "true", "true", "assumed", note)
     is_stated = "bucket" in job.settings or "first_bucket" in inputs.params
     if not is_stated and configuration.values.get("first_bucket") == DEFAULT_FIRST_BUCKET:
-        text = f"{format_quantity(DEFAULT_FIRST_BUCKET, DATA)} (the job sets no bucket_cap_mb)"
-        note = "otherwise give that size as -p bucket=SIZE, which applies to all buckets"
+        text = f"{format_quantity(DEFAULT_FIRST_BUCKET, DATA)} (unless the job sets bucket_cap_mb)"
+        note = "give such a size as -p bucket=SIZE, which applies to all buckets"
         yield Assumption("first_bucket", DEFAULT_FIRST_BUCKET, text, "assumed", note)
     other = average_other_collectives(job)
     if other > NEGLIGIBLE * job.step_time and not configuration.follows_schedule:
@@ -462,7 +462,10 @@ def _describe_layers(
     layers = configuration.values.get("layers")
     if not isinstance(layers, int) or inputs.settings.layers is not None:
         return
-    if not job.has_layers:
+    if configuration.values.get("root_unit") == "true":
+        note = "all other parameters form the root unit; -p layers=N ignores the blocks"
+        yield Assumption("wrapping", "blocks", "blocks", "assumed", note)
+    elif not job.has_layers:
         yield Assumption("layers", layers, str(layers), "assumed", "the recording shows none")
     elif layers < tensors:
         yield Assumption("layers", layers, str(layers), "assumed", f"merged from {tensors} tensors")
