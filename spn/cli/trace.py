@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 from typer import Argument
 
@@ -45,6 +45,9 @@ class ShowTrace(TableCommand):
     """
 
     files: Annotated[list[str], Argument(metavar="TRACE", help="Trace files or folders.")]
+    censored: Annotated[
+        Literal["0"] | None, option("Take durations that seem to be cut short as complete.")
+    ] = None
     strict: Strict = False
     verbose: Verbose = False
     output: Annotated[
@@ -58,7 +61,8 @@ class ShowTrace(TableCommand):
     def run(self) -> int:
         paths = list_files(map(trace_path, self.files))
         recording = read_recording(paths[0])
-        trace = read(paths[0] if len(paths) == 1 else paths, **self.reader_options())
+        options = self.reader_options() | self.values("censored")
+        trace = read(paths[0] if len(paths) == 1 else paths, **options)
         require_durations(trace)
         if self.strict:
             sound(trace)

@@ -34,7 +34,8 @@ lazy from spn.lang.distribution_files import FILE_OPTIONS
 lazy from spn.traces import read_rows
 lazy from spn.traces.fitting import fit_file
 lazy from spn.traces.fitting.clean import outlier_warnings
-lazy from spn.traces.fitting.inputs import durations, has_one_duration, read_named, select_durations
+lazy from spn.traces.fitting.inputs import select_durations
+lazy from spn.traces.fitting.recorded import read_recorded
 lazy from spn.traces.fitting.resample import refit_resampled, resample_indices
 
 
@@ -148,8 +149,7 @@ class Files(Resolver, Reader):
         self.sample_sizes.append(fitted.distribution.sample_size)
         if self.bootstrap_seed is not None:
             # The other options of fit(…) do not concern the reader.
-            names = (*FILE_OPTIONS["empirical"], "censored")
-            reading = {k: v for k, v in options.items() if k in names}
+            reading = {k: v for k, v in options.items() if k in FILE_OPTIONS["empirical"]}
             name = reading.pop("name", None)
             mark = reading.pop("mark", None)
             selected = select_durations(self._find(file), name, mark, reading)
@@ -186,15 +186,12 @@ class Files(Resolver, Reader):
         reading = dict(options)
         name = reading.pop("name", None)
         mark = reading.pop("mark", None)
-        trace, name = read_named(self._find(file), name, reading)
-        seconds, label = durations(trace, name, mark)
-        if name is None and label != "step" and not has_one_duration(trace):
-            self.warnings.append(f'a step of {file.value} is {label}; choose with name = "…"')
-        self.warnings += [*trace.warnings(), *outlier_warnings(seconds)]
-        self.sample_sizes.append(len(seconds))
-        return tuple(
-            Fraction(round(float(v) * 10**9), 10**9) for v in seconds[self._select(file, seconds)]
-        )
+        recorded = read_recorded(self._find(file), name, mark, reading)
+        values = recorded.durations
+        seconds = values / 1e9
+        self.warnings += [*recorded.warnings, *recorded.pooling, *outlier_warnings(seconds)]
+        self.sample_sizes.append(len(values))
+        return tuple(Fraction(v, 10**9) for v in values[self._select(file, seconds)].tolist())
 
     def _select(self, file: Text, values: Any) -> Any:
         """Return the index of the values to use. Equally long series of a file share one draw."""

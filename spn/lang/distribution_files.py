@@ -5,10 +5,10 @@ from spn.core.expr.dimensions import Dimension
 from spn.lang.infer import Context, Inference, describe_dimension
 from spn.lang.syntax import ast
 
-_TABLE = ("unit", "where", "counts", "dates", "decimal", "sheet")
+_TABLE = ("unit", "where", "counts", "dates", "decimal", "sheet", "censored")
 _READING = ("name", "mark", "column", "pattern", *_TABLE)
 FILE_OPTIONS = {
-    "fit": (*_READING, "family", "criterion", "method", "zeros", "censored"),
+    "fit": (*_READING, "family", "criterion", "method", "zeros"),
     "empirical": _READING,
     "joint": ("mark", *_TABLE),
 }
@@ -51,6 +51,8 @@ def check_file(inference: Inference, node: ast.Call) -> None:
         elif given.count(a.name.text) > 1:
             report.error("E0207", f"{name}(…) takes {a.name.text} only once", a.span)
             return
+        elif a.name.text == "censored" and a.value.span.text == "0":
+            continue
         elif not isinstance(a.value, ast.Text | ast.Name):
             report.error(
                 "E0207", f"{a.name.text} must be a word or a string in double quotes", a.value.span

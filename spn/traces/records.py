@@ -30,8 +30,9 @@ NEGATIVE_DURATION = "negative duration"
 TABLE_FORMATS = frozenset({"CSV", "JSON", "Parquet", "workbook", "DataFrame", "training log"})
 # In these formats, each step is one run of a TensorFlow graph, and nothing between runs is recorded.
 GRAPH_RUN_FORMATS = frozenset({"TensorFlow RunMetadata", "TensorFlow timeline"})
-CENSORING_IGNORED = "censored durations, read as complete"
+NO_END = "start without an end, left out"
 CHANGING_RATE = "the arrival rate changes over the day"
+QUIET_DAYS = "days that differ"
 ZERO_DURATION = "duration of 0"
 POOLED_GROUPS = "column whose groups differ but are pooled"
 _SEVERE = (

@@ -18,12 +18,28 @@ from spn.traces.readers.registry import choose_reader, read
 from spn.traces.records import Trace
 from spn.traces.steps import PHASES, members, steps
 from spn.traces.tables.cells import parse_durations
-from spn.traces.tables.checks import check_counts, is_count_column, is_weight, report_groups
+from spn.traces.tables.censoring import (
+    find_states,
+    holds_flags,
+    names_state,
+    require_complete,
+    require_finished,
+    require_no_limit,
+)
+from spn.traces.tables.checks import (
+    CENSORED,
+    check_counts,
+    is_count_column,
+    is_weight,
+    report_groups,
+)
 from spn.traces.tables.columns import RATE, Column, find_column, find_scale, has_operation_column
+from spn.traces.tables.meaning import Meaning, Reading
 from spn.traces.tables.notation import Content
 from spn.traces.tables.records import shuffle_counted
 from spn.traces.tables.roles import Sample, names_duration
 from spn.traces.tables.selection import load_columns, select_rows
+from spn.traces.tables.times import Times
 
 
 def read_rows(
@@ -48,6 +64,7 @@ def read_rows(
         Receives a message for each row that is left out and each doubtful column.
     **options : str
         ``where``, ``counts``, ``dates``, ``decimal`` and ``sheet``, as for :func:`spn.traces.read`.
+        ``censored=0`` says that durations which seem to be cut short are complete.
 
     Returns
     -------
@@ -62,6 +79,7 @@ def read_rows(
     """
     if unit is not None:
         options["unit"] = unit
+    options = require_complete(options)
     source = next(open_sources(path))
     open_sheet = choose_reader(source, options).open_sheet
     if open_sheet:
@@ -75,7 +93,11 @@ def read_rows(
                 message = f"mark has no effect: each line of {source.path} is a step"
                 raise make_error(DataError, "E0804", message, help="leave out mark")
             return _read_table(sample)
-    return rows(read(path, **options), mark)
+    trace = read(path, **options)
+    for part in trace.parts:
+        if unfinished := part.about.get("open"):
+            raise unfinished.make_question(part)
+    return rows(trace, mark)
 
 
 def rows(trace: Trace, mark: str | None = None) -> dict[str, Ints]:
@@ -111,7 +133,8 @@ def _read_table(sample: Sample) -> dict[str, Ints]:
     if not (sheet.sample and columns):
         help = "a line for each step, a column for each operation"
         raise make_error(DataError, "E0803", f"{sheet.path} holds no recorded step", help=help)
-    loaded = load_columns(sheet, columns + counts)
+    states = find_states(sample, Meaning(Reading.CELLS, tuple(columns)), None)
+    loaded = load_columns(sheet, columns + counts + states)
     # The unit is meant for the columns without one. If there are none, it must agree.
     is_mixed = any(c.scale is None for c in columns)
     durations = {}
@@ -124,6 +147,11 @@ def _read_table(sample: Sample) -> dict[str, Ints]:
                 int(np.argmax(times < 0)), "is not a valid duration", help
             )
         durations[column] = times
+        meaning = Meaning(Reading.CELLS, (column,))
+        own = Times(np.arange(len(times)), times[:, None])
+        for state in states:
+            require_finished(loaded[state], meaning, own, np.zeros(len(times), dtype=bool))
+        require_no_limit(sample, meaning, own, slice(None))
     _check_columns(sample, durations)
     order = shuffle_counted(loaded[counts[0]]) if counts else slice(None)
     return {column.base: times[order] for column, times in durations.items()}
@@ -133,7 +161,10 @@ def _holds_durations(sample: Sample, column: Column) -> bool:
     is_label = column == sample.rank or is_index(column.text) or sample.has_timestamps(column)
     is_text = sample.contents[column] is Content.TEXT and not column.scale
     is_count = sample.sheet.options.get("counts") == "1" and is_count_column(column)
-    return not (is_label or is_text or is_count or RATE.search(column.text))
+    is_state = names_state(column) and (
+        not CENSORED.fullmatch(column.text) or holds_flags(column, set(sample.texts[column]))
+    )
+    return not (is_label or is_text or is_count or is_state or RATE.search(column.text))
 
 
 def _check_columns(sample: Sample, durations: Mapping[Column, Ints]) -> None:

@@ -23,7 +23,7 @@ from spn.sgd.job.profile import Profile
 from spn.sgd.job.transformer import Transformer, read_transformer
 from spn.sgd.reading.groups import read_world_size
 from spn.traces.combine import combine
-from spn.traces.files import open_sources
+from spn.traces.files import OF_STEPS, open_sources
 from spn.traces.readers.folders import list_files
 from spn.traces.readers.registry import LOG, find_reader, read_each
 from spn.traces.records import Trace
@@ -32,7 +32,7 @@ from spn.traces.tables.sheet import TABLE_OPTIONS
 JobSource = StrPath | Trace | Profile
 JobSources = JobSource | Iterable[JobSource]
 
-PARSER_OPTIONS = (*TABLE_OPTIONS, "pattern")
+PARSER_OPTIONS = (*TABLE_OPTIONS, "pattern", "censored")
 
 
 @immutable(kw_only=True, eq=False)
@@ -154,6 +154,7 @@ def _parse(
         raise make_job_error(message, help="give such options to spn.read_trace")
     parsed = [_Parsed([item] if isinstance(item, Trace) else item) for item in objects]
     files = list(chain.from_iterable(groups))
+    options[OF_STEPS] = ""
     contents = dict(zip(files, read_each(files, options), strict=True)) if files else {}
     for group in filter(None, groups):
         parsed.append(_Parsed([part for file in group for part in contents[file]], group))

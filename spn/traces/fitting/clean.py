@@ -80,7 +80,7 @@ def clean(durations: Sequence[float] | Floats, censored: Censoring, zeros: str) 
             f"{n_zeros} of {len(x)} durations are 0",
             help="set zeros to mass to model them, or to drop to omit them (`spn fit --zeros`)",
         )
-    chosen = None if cut is None else cut[positive]
+    chosen = cut[positive] if cut is not None and cut[positive].any() else None
     return Sample(
         x=x[positive],
         numbers=np.flatnonzero(positive) + 1,
@@ -97,9 +97,10 @@ def equal(x: Floats, resolution: float) -> bool:
 
 
 def sample_warnings(
-    x: Floats, numbers: Ints, resolution: float, independence: Independence | None
+    sample: Sample, resolution: float, independence: Independence | None
 ) -> list[str]:
     """Warn about a small sample, serial dependence and outliers."""
+    x = sample.x
     warnings = []
     if len(x) < SMALL_SAMPLE:
         warnings.append(f"only {count(len(x), 'duration')}: parameters and family are uncertain")
@@ -107,7 +108,8 @@ def sample_warnings(
         warnings += (
             [independence.warning()] if independence is not None and independence.doubtful else []
         )
-        warnings += outlier_warnings(x, numbers)
+        complete = slice(None) if sample.cut is None else ~sample.cut
+        warnings += outlier_warnings(x[complete], sample.numbers[complete])
     return warnings
 
 

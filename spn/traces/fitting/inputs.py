@@ -13,19 +13,22 @@ import numpy as np
 from spn.core.arrays import Flags, Floats, Ints
 from spn.core.errors import DataError, make_error, suggest
 from spn.core.files import FileVersion, read_version, track
+from spn.core.formatting import count
 from spn.core.immutable import immutable
 from spn.traces.classify import by_name
 from spn.traces.files import Options
 from spn.traces.fitting.clean import validate_durations
 from spn.traces.labels import Role, parse_label
 from spn.traces.readers.registry import read
-from spn.traces.records import CENSORING_IGNORED, ENTRIES_PER_PART, ZERO_DURATION, Kind, Trace
+from spn.traces.records import ENTRIES_PER_PART, NO_END, ZERO_DURATION, Kind, Trace
 from spn.traces.steps import PHASES, steps, unknown_operation
 from spn.traces.table import Table
 from spn.traces.table_steps import format_sum, read_table_steps
+from spn.traces.tables.censoring import list_unfinished, names_state
 from spn.traces.tables.checks import is_count_column
-from spn.traces.tables.columns import find_scale, match_columns, parse_column, parse_header
+from spn.traces.tables.columns import Column, find_scale, match_columns, parse_column, parse_header
 from spn.traces.tables.frames import open_frame
+from spn.traces.tables.limits import find_limit
 from spn.traces.tables.records import build_trace
 from spn.traces.tables.roles import names_instant
 
@@ -45,11 +48,17 @@ class Selection:
     warnings: tuple[str, ...] = ()
     censored: Flags | None = None
     hourly_rates: Mapping[int, float] = field(default_factory=dict)
-    censoring_advice: str = ""  # how to use a column of flags that no option has named
+    # The trace, and the entry of each duration if that is a single record
+    trace: Trace | None = None
+    entries: Ints | None = None
+    nanoseconds: Ints | None = None  # A double cannot hold those of over 100 days.
 
 
 def select_durations(data: Any, name: str | None, mark: str | None, options: Options) -> Selection:
     """Return the durations that the arguments of :func:`spn.fit` stand for."""
+    is_complete = options.get("censored") == "0"
+    if is_complete and not (isinstance(data, str | os.PathLike) or hasattr(data, "columns")):
+        options = {keyword: value for keyword, value in options.items() if keyword != "censored"}
     for keyword, value in options.items():
         if not isinstance(value, str):
             message = f"{keyword} must be a string, got {type(value).__name__}"
@@ -61,6 +70,7 @@ def select_durations(data: Any, name: str | None, mark: str | None, options: Opt
         return _select_from_frame(data, name, options)
     if mark is None and hasattr(data, "to_frame") and (options or _needs_parsing(data)):
         title = str(data.name or "values")
+        options = {**options, "censored": "0"} if is_complete else options
         return _select_from_frame(data.to_frame(name=title), name or title, options)
     unused = [*options]
     if not isinstance(data, Trace):
@@ -69,7 +79,7 @@ def select_durations(data: Any, name: str | None, mark: str | None, options: Opt
         message = f"{unused[0]} selects from a file or a DataFrame, got {type(data).__name__}"
         raise make_error(DataError, "E0811", message, help="leave it out")
     if isinstance(data, Trace):
-        return _select_records(data, name, mark)
+        return _select_records(data, name, mark, is_complete)
     _check_series_name(data)
     return Selection(data)
 
@@ -101,21 +111,58 @@ def _read(path: Path, version: FileVersion, options: tuple[tuple[str, str], ...]
     return read(path, **dict(options))
 
 
-def _select_records(trace: Trace, name: str | None, mark: str | None) -> Selection:
+def _select_records(
+    trace: Trace, name: str | None, mark: str | None, is_complete: bool = False
+) -> Selection:
     values, label, entries = _find_durations(trace, name, mark)
-    censored = trace.about.get("censored")
-    if censored is not None:
-        if entries is None or len(trace.parts) > 1:
+    censored = None
+    ignored = [ZERO_DURATION]
+    problems = []
+    if not is_complete and any(part.about.keys() & {"censored", "open"} for part in trace.parts):
+        if entries is None:
             message = f"the censored rows of {trace.path} cannot be matched with {label}"
-            raise make_error(DataError, "E0813", message, help="fit one operation of one table")
-        censored = censored[entries]
+            help = "fit one operation, or give --censored 0 (censored = 0) to use the complete rows"
+            raise make_error(DataError, "E0813", message, help=help)
+        censored = look_up(trace, "censored", entries).astype(bool)
+        ignored.append(NO_END)
+        added, ages = _list_open_rows(trace, label if label in trace.operations else None)
+        if len(added):
+            places = np.searchsorted(np.sort(entries), added)
+            values = np.insert(values, places, ages)
+            censored = np.insert(censored, places, True)
+            entries = np.insert(entries, places, added)
+            problems.append(
+                f"{count(len(added), 'row')} without an end, censored at the last timestamp"
+            )
     if name is None and trace.about.get("is_named") and entries is not None:
         label = trace.about["matched"]
     source = label if trace.path == _FRAME else f"{label} in {Path(trace.origin.path).name}"
-    problems = tuple(trace.warnings(ignore=[ZERO_DURATION]))
+    problems += trace.warnings(ignore=ignored)
     rates = trace.about.get("hourly_rates", {})
-    advice = next((p.example for p in trace.problems if p.what == CENSORING_IGNORED), "")
-    return Selection(values, source, RESOLUTION, problems, censored, rates, advice)
+    return Selection(
+        values / 1e9, source, RESOLUTION, tuple(problems), censored, rates, trace, entries, values
+    )
+
+
+def look_up(trace: Trace, key: str, entries: Ints) -> Ints:
+    """Return what the metadata of their tables say about some entries, or else 0."""
+    parts, own = np.divmod(entries, ENTRIES_PER_PART)
+    values = np.zeros(len(entries), dtype=np.int64)
+    for number, part in enumerate(trace.parts):
+        if key in part.about:
+            values[parts == number] = part.about[key][own[parts == number]]
+    return values
+
+
+def _list_open_rows(trace: Trace, operation: str | None) -> tuple[Ints, Ints]:
+    """Return the entries without an end, of one operation or all, and how long they had lasted."""
+    found = [np.zeros((2, 0), dtype=np.int64)]
+    for number, part in enumerate(trace.parts):
+        if rows := part.about.get("open"):
+            chosen = slice(None) if operation is None else rows.operations == operation
+            found.append(np.array([number * ENTRIES_PER_PART + rows.entries, rows.ages])[:, chosen])
+    entries, ages = np.hstack(found)
+    return entries, ages
 
 
 def _check_series_name(data: Any) -> None:
@@ -153,14 +200,29 @@ def _select_from_frame(frame: Any, name: str | None, options: Options) -> Select
         # Such a column needs no interpretation, and keeps its precision.
         is_plain = values.dtype.kind in "iufm" and not np.isnan(values).any()
         has_doubt = names_instant(column) or any(map(is_count_column, header))
-        if is_plain and not (has_doubt or name or options.keys() - {"column", "unit"}):
+        others = options.keys() - {"column", "unit"}
+        is_complete = options.get("censored") == "0"
+        if is_plain and not (
+            has_doubt or name or others - ({"censored"} if is_complete else set())
+        ):
             factor = scale / 1e9 if scale and values.dtype.kind != "m" else 1
-            return Selection(validate_durations(values) * factor, column.text)
+            seconds = validate_durations(values) * factor
+            if is_complete or not _may_be_unfinished(frame, header, column, seconds):
+                return Selection(seconds, column.text)
         if scale is None and values.dtype.kind in "iuf":
             options = {**options, "unit": "s"}
     table = Table()
     trace = build_trace(open_frame(frame, _FRAME, options, table.problem), table, "DataFrame", str)
     return _select_records(trace, name, None)
+
+
+def _may_be_unfinished(frame: Any, header: list[Column], column: Column, seconds: Floats) -> bool:
+    """Return whether the table reader may have a question about the durations in a DataFrame."""
+    states = {c: frame[frame.columns[c.index]].unique() for c in header if names_state(c)}
+    return find_limit(seconds[seconds > 0] * 1e9) > 0 or any(
+        list_unfinished(c, [str(cell).strip() for cell in cells], column)
+        for c, cells in states.items()
+    )
 
 
 def require_durations(trace: Trace) -> None:
@@ -176,20 +238,21 @@ def durations(trace: Trace, name: str | None = None, mark: str | None = None) ->
 
     Values are in recorded order and include zeros. See :func:`spn.fit` for ``name`` and ``mark``.
     """
-    return _find_durations(trace, name, mark)[:2]
+    values, label, _ = _find_durations(trace, name, mark)
+    return values / 1e9, label
 
 
 def _find_durations(
     trace: Trace, name: str | None, mark: str | None
-) -> tuple[Floats, str, Ints | None]:
-    """Return the durations, their label, and their entries if each is a single record."""
+) -> tuple[Ints, str, Ints | None]:
+    """Return the nanoseconds, their label, and their entries if each is a single record."""
     require_durations(trace)
     operations = trace.operations
     is_whole = name is None and (len(operations) == 1 or (mark is None and has_one_duration(trace)))
     is_sum = (name is None and not is_whole) or (name == "step" and name not in operations)
     if is_sum and mark is None and len(operations) > 1 and (table := read_table_steps(trace, 0)):
         times = np.concatenate([run.compute + run.update for run in table.runs])
-        return times / 1e9, format_sum(table.operations), None
+        return times, format_sum(table.operations), None
     column = trace.about.get("matched", "")
     if name is not None:
         is_whole = name not in operations and bool(match_columns(parse_header([column]), name))
@@ -204,7 +267,7 @@ def _find_durations(
         zeros = [z for own, z in trace.zeros.items() if is_pooled or own == label]
         entries = np.sort(np.concatenate([positions[:0], *zeros]))
         places = np.searchsorted(np.sort(positions), entries)
-        values = np.insert(trace.duration_ns[chosen] / 1e9, places, 0.0)
+        values = np.insert(trace.duration_ns[chosen], places, 0)
         return values, label, np.insert(positions, places, entries)
     name = name or "step"
     if name not in PHASES:
@@ -218,7 +281,7 @@ def _find_durations(
             f"no step of {trace.path} holds any {name}",
             help=repr(complete_steps),
         )
-    return np.asarray(values / 1e9), "step" if name == "step" else f"{name} per step", None
+    return values, "step" if name == "step" else f"{name} per step", None
 
 
 def has_one_duration(trace: Trace) -> bool:

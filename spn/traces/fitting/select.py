@@ -5,6 +5,7 @@ import math
 import os
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import Literal
 
 import numpy as np
 
@@ -18,7 +19,6 @@ from spn.core.expr.nodes import exact
 from spn.core.files import StrPath
 from spn.core.immutable import immutable
 from spn.core.keywords import check_keywords
-from spn.traces.errors import make_meaning_error
 from spn.traces.fitting.candidates import (
     MAX_KS,
     NEGLIGIBLE_CV,
@@ -111,7 +111,7 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
     mark: str | None = None,
     method: str = "likelihood",
     zeros: str = "mass",
-    censored: Censoring | str = None,
+    censored: Censoring | str | Literal[0] = None,
     every: bool = False,
     seed: int = 0,
     samples: int = SAMPLES,
@@ -145,8 +145,9 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
         Estimation method. "moments" requires an explicit family.
     zeros : {"mass", "drop", "error"}, optional
         Model zeros as a point mass, drop them with a warning, or raise an error.
-    censored : array_like of bool of shape (n,) or str, optional
-        Marks right-censored durations, or names the column of a table that does. Only exp, erlang,
+    censored : array_like of bool of shape (n,), str or 0, optional
+        Marks right-censored durations, or names the column of a table that does. 0 says that all
+        are complete. Only exp, erlang,
         gamma, lognormal, weibull, hyperexp, hyper_erlang and mix_lognormal support censoring.
         The KS distance then uses the Kaplan-Meier estimate and has no p-value.
     every : bool, optional
@@ -202,20 +203,16 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
         {*inspect.signature(fit).parameters, *TABLE_OPTIONS, "pattern"} - {"reading"},
         "fit",
     )
-    if isinstance(censored, str):
-        reading["censored"] = censored
+    if isinstance(censored, str) or (isinstance(censored, int) and not censored):
+        reading["censored"] = censored or "0"
         censored = None
     if censored is not None and isinstance(durations, Trace | str | os.PathLike):
         message = "censored cannot be matched with a trace, whose records are sorted by time"
         help = "name the column of a table, or pass an array or a DataFrame"
         raise make_error(DataError, "E0811", message, help=help)
+    if censored is not None:
+        reading["censored"] = "0"  # The flags answer the reader's questions.
     selected = select_durations(durations, name, mark, reading)
-    is_answered = censored is not None or "censored" in reading
-    if selected.censoring_advice and not (is_answered or isinstance(durations, Trace)):
-        raise make_meaning_error(
-            f"a column seems to mark censored durations of {selected.source}",
-            help=f"{selected.censoring_advice}; give --censored 0 if all durations are complete",
-        )
     options = FitOptions(
         kind=resolve_family(family),
         criterion=validate_choice("criterion", criterion, CRITERIA),
@@ -242,7 +239,7 @@ def _fit_selected(selected: Selection, censored: Censoring, zeros: str, options:
     warnings = [
         *selected.warnings,
         *sample.warnings,
-        *sample_warnings(sample.x, sample.numbers, options.resolution, dependence_test),
+        *sample_warnings(sample, options.resolution, dependence_test),
     ]
     result = replace(_fit_positive(sample, options, warnings), independence=dependence_test)
     if sample.zeros and sample.keeps_zeros:

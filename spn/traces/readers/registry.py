@@ -8,7 +8,7 @@ from spn.core.errors import DataError, make_error, suggest_closest
 from spn.core.immutable import immutable
 from spn.traces.combine import combine
 from spn.traces.errors import make_content_error, make_meaning_error
-from spn.traces.files import Options, Source, digest_of, is_workbook, open_sources
+from spn.traces.files import OF_STEPS, Options, Source, digest_of, is_workbook, open_sources
 from spn.traces.readers import (
     execution_graphs,
     jsontable,
@@ -102,6 +102,7 @@ def read(
         between rows. ``unit`` (ns, us, ms, s, min, h or d) is that of durations that state none.
         Tables also take ``where`` (a condition such as ``"Agent=A1"``), ``counts`` (a column of
         frequencies), ``dates`` (dmy, mdy or ymd), ``decimal`` (point or comma) and ``sheet``.
+        ``censored`` marks unfinished durations for :func:`spn.fit`, or is 0 if all are complete.
 
     Returns
     -------
@@ -113,7 +114,7 @@ def read(
     ------
     DataError
         If a file is missing or repeated (E0801), damaged or of unknown format (E0802), or empty (E0803), or a
-        table has ambiguous columns or units (E0806) or a non-numeric cell (E0807).
+        table has ambiguous columns or units or unfinished rows (E0806), or a non-numeric cell (E0807).
 
     Examples
     --------
@@ -125,6 +126,8 @@ def read(
     """
     if pattern is not None:
         options["pattern"] = pattern
+    if "censored" in options:
+        options["censored"] = str(options["censored"])  # It may be the number 0.
     paths = list_files([path] if isinstance(path, str | Path) else path)
     traces = [trace for contents in read_each(paths, options) for trace in contents]
     return combine(traces, str(path) if isinstance(path, str | Path) else f"{len(paths)} files")
@@ -185,7 +188,7 @@ def _read(source: Source, options: Options) -> list[Trace]:
 
 def _check_options(reader: Reader, options: Options, path: str) -> None:
     for option in options:
-        if option not in reader.options:
+        if option not in {*reader.options, OF_STEPS}:
             listed = ", ".join(sorted(reader.options)) or "none"
             help = suggest_closest(option, reader.options) or f"options: {listed}"
             raise make_meaning_error(

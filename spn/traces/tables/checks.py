@@ -17,7 +17,7 @@ from spn.traces.readers.timestamps import (
     find_resolution,
     read_timestamp,
 )
-from spn.traces.records import CENSORING_IGNORED, POOLED_GROUPS
+from spn.traces.records import POOLED_GROUPS
 from spn.traces.tables.columns import Column
 from spn.traces.tables.notation import Content
 from spn.traces.tables.roles import Roles, Sample
@@ -26,8 +26,7 @@ from spn.traces.tables.sheet import Report
 # Groups of rows count as different if they have this size and their quartiles are this far apart.
 MIN_GROUP = 8
 GROUP_RATIO = 1.25
-TRUE = re.compile(r"(?i)1(\.0*)?(e[+-]?0+)?|t|true|y|yes")
-_CENSORED = re.compile(
+CENSORED = re.compile(
     r"(?i)(is|was|right)?[ _-]?(censor\w*|timed?[ _]?out|killed|preempted|truncated|aborted)"
 )
 _SUMMARY = re.compile(
@@ -71,7 +70,7 @@ def _has_frequencies(sample: Sample, column: Column) -> bool:
     """Return whether a table has only distinct rising values, and varying integers after them."""
     if len(sample.header) != 2 or column.index != 1 or column.scale or is_index(column.text):
         return False
-    if _CENSORED.fullmatch(column.text):
+    if CENSORED.fullmatch(column.text):
         return False
     values, counts = map(sample.read_numbers, sample.header)
     is_rising = len(values) > 2 and (np.diff(values) > 0).all()
@@ -81,24 +80,15 @@ def _has_frequencies(sample: Sample, column: Column) -> bool:
 def check_rows(
     sample: Sample, duration: Column, roles: Roles, seconds: Floats, censored: Flags
 ) -> float:
-    """Report unequal or censored rows, given the seconds in each row of the sample.
+    """Report unequal rows, given the seconds in each row of the sample.
 
     Returns the factor by which the table's clock corrects the rows as times of whole steps, or 1.
     Raises DataError (E0806) if a row may stand for several steps, unless the user named the column.
     """
     sheet = sample.sheet
-    labels = {c: texts for c, texts in sample.texts.items() if c != duration}
-    for column, texts in list(labels.items()):
-        if (
-            column.text.casefold()
-            == re.split("!?=", sheet.options.get("censored", ""))[0].strip().casefold()
-            != ""
-        ):
-            del labels[column]  # Censored durations are expected to differ from the others.
-        elif _CENSORED.fullmatch(column.text) and any(map(TRUE.fullmatch, texts)):
-            if "censored" not in sheet.options:
-                sheet.report(CENSORING_IGNORED, f"{advise_option('censored', column.text)} uses it")
-            del labels[column]
+    labels = {
+        c: t for c, t in sample.texts.items() if c != duration and not CENSORED.fullmatch(c.text)
+    }
     doubt = _find_summary(sample, duration, roles)
     operations = set(sample.texts[roles.operation]) if roles.operation else set()
     factor = 1.0

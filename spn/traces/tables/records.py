@@ -1,6 +1,6 @@
 """Conversion of a table of durations or events to a trace."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 import numpy as np
@@ -15,20 +15,34 @@ from spn.traces.errors import advise_option, make_meaning_error
 from spn.traces.labels import UNITS, Role, parse_label
 from spn.traces.ranks import Position
 from spn.traces.readers.log_parts import Parts, classify_part, combine_parts
-from spn.traces.records import CHANGING_RATE, NO_TIME, ZERO_DURATION, Kind, Layer, Origin, Trace
+from spn.traces.records import (
+    CHANGING_RATE,
+    NO_END,
+    NO_TIME,
+    QUIET_DAYS,
+    ZERO_DURATION,
+    Kind,
+    Layer,
+    Origin,
+    Trace,
+)
 from spn.traces.table import Table
 from spn.traces.tables.cells import Series, find_mark, parse_floats, parse_integers, parse_numbers
 from spn.traces.tables.censoring import (
+    OpenRows,
+    find_ages,
     find_censoring,
-    find_statuses,
+    find_rows_at_limit,
+    find_states,
     parse_flags,
-    report_timeouts,
     require_bounds,
     require_finished,
+    require_no_limit,
     strip_bounds,
 )
 from spn.traces.tables.checks import check_counts, check_rows
 from spn.traces.tables.columns import Column, find_column
+from spn.traces.tables.limits import MIN_LEVELS
 from spn.traces.tables.meaning import Meaning, Reading, find_meaning
 from spn.traces.tables.notation import MISSING, is_number
 from spn.traces.tables.roles import Roles, Sample, find_roles, find_work_rates
@@ -53,35 +67,55 @@ def build_trace(sheet: Sheet, table: Table, format_: str, digest: Callable[[], s
     meaning = find_meaning(sample)
     roles = find_roles(sample, meaning.columns)
     counts = _find_counts(sample)
-    censored, relation, value = find_censoring(sample)
+    censored, relation, value = find_censoring(sample, meaning)
     if meaning.reading is Reading.CELLS:
         check_counts(sample, meaning.columns, roles)
     used = [*meaning.columns, *roles.list_columns(), *filter(None, (counts, censored))]
     timers = _find_timers(sample, meaning)
-    statuses = find_statuses(sample, meaning, censored)
+    statuses = find_states(sample, meaning, censored)
     loaded = load_columns(sample.sheet, [*used, *timers, *statuses])
     flags = np.zeros(len(loaded[used[0]].texts), dtype=bool)
     if censored:
         flags = parse_flags(loaded[censored], relation, value)
         loaded |= {column: strip_bounds(loaded[column], flags) for column in meaning.columns}
     times = read_times(sample, meaning, roles, loaded)
-    require_bounds(meaning, loaded, times, flags)
+    if relation == ">=":
+        flags[find_rows_at_limit(loaded[used[0]], times, value)] = True
+    ages = find_ages(sample, meaning, loaded, times)
+    require_bounds(meaning, loaded, times, flags if ages is None else flags & (ages == NO_TIME))
     for column in statuses:
         require_finished(loaded[column], meaning, times, flags)
-        report_timeouts(loaded[column], meaning)
     about = _describe(sample, meaning, roles, times, flags)
     if counts:
         times = _repeat_rows(times, meaning, loaded[counts])
     rows = np.repeat(times.rows, times.durations.shape[1])
     about["timers"] = _read_timers(timers, loaded, rows)
-    if censored:
+    about["lines"] = np.asarray(loaded[used[0]].lines)[rows]
+    if flags.any():
         about["censored"] = flags[rows]
     ranks, about["positions"] = _read_ranks(roles, loaded, len(flags))
-    _add_records(table, sample, meaning, roles, loaded, times)
+    names, operations = _name_operations(sample, meaning, roles, loaded, times.rows)
+    for chosen in _list_samples(operations, about["is_named"]):
+        require_no_limit(sample, meaning, times, chosen)
+    if ages is not None:
+        entries = np.flatnonzero(ages[rows] != NO_TIME)
+        owners = np.array(names, dtype=object)[operations[entries]]
+        about["open"] = OpenRows(entries, ages[rows[entries]], owners, used[0].text)
+    _add_records(table, (names, operations), meaning, roles, loaded, times)
     step = roles.step if meaning.reading is not Reading.ARRIVALS else None
     steps = parse_integers(loaded[step].texts)[rows] if step else np.full(len(rows), -1)
     origin = Origin(path=sheet.path, format=format_, events=len(rows), sha256=digest(), about=about)
     return with_ranks_and_steps(table, np.column_stack([ranks[rows], steps]), origin)
+
+
+def _list_samples(operations: Ints, is_named: bool) -> Iterator[Ints | slice]:
+    """Yield the entries of each operation, and all entries if the names may only label the rows."""
+    sizes = np.bincount(operations)
+    if len(sizes) == 1 or is_named or 2 * len(sizes) > len(operations):
+        yield slice(None)
+    if len(sizes) > 1:
+        groups = np.split(np.argsort(operations, kind="stable"), np.cumsum(sizes))
+        yield from (entries for entries in groups if len(entries) > MIN_LEVELS)
 
 
 def _find_counts(sample: Sample) -> Column | None:
@@ -140,8 +174,10 @@ def _describe(
         option = advise_option("where", f"{event.text}={kinds[0]}")
         example = f"{event.text} is {list_first(kinds, 3)}; select one, as in {option}"
         report("events of several kinds, all read as arrivals", example)
-    if times.arrivals is not None and len(times.arrivals):
-        about["hourly_rates"] = _check_arrivals(times.arrivals, report)
+    if arrivals := times.arrivals:
+        about["arrivals"] = arrivals
+        if arrivals.offset is not None and len(arrivals.instants):
+            about["hourly_rates"] = _check_arrivals(arrivals.instants + arrivals.offset, report)
     return about
 
 
@@ -153,7 +189,7 @@ def _check_arrivals(arrivals: Ints, report: Report) -> dict[int, float]:
     if days := describe_quiet_days(arrivals):
         advice = "one distribution understates the queues, so use the rate of the busy days"
         report(
-            "days that differ",
+            QUIET_DAYS,
             f"{days}; {'the schedule is that of a busy day' if rates else advice}",
         )
     return rates
@@ -242,10 +278,15 @@ def _name_operations(
 
 
 def _add_records(
-    table: Table, sample: Sample, meaning: Meaning, roles: Roles, loaded: Loaded, times: Times
+    table: Table,
+    named: tuple[list[str], Ints],
+    meaning: Meaning,
+    roles: Roles,
+    loaded: Loaded,
+    times: Times,
 ) -> None:
     """Add the positive durations to the table, and report the others."""
-    names, operations = _name_operations(sample, meaning, roles, loaded, times.rows)
+    names, operations = named
     rows = np.repeat(times.rows, times.durations.shape[1])
     durations = times.durations.ravel()
     series = [loaded[column] for column in meaning.columns]
@@ -256,6 +297,8 @@ def _add_records(
         if durations[entry] == 0:
             problem = ZERO_DURATION
             table.zeros[name].append(entry)
+        elif times.ages is not None and times.ages[row] != NO_TIME:
+            problem = NO_END
         elif durations[entry] == NO_TIME:
             is_empty = any(s.texts[row] in MISSING - {"nan"} for s in series)
             problem = "empty cell, left out" if is_empty else "duration that is not finite"

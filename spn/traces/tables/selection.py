@@ -16,7 +16,7 @@ from spn.traces.records import NO_TIME
 from spn.traces.tables.cells import Series, parse_durations, parse_numbers
 from spn.traces.tables.columns import Column, find_column, parse_header
 from spn.traces.tables.dates import derive_from_dates
-from spn.traces.tables.notation import Content, classify, classify_column, is_number
+from spn.traces.tables.notation import MISSING, Content, classify, classify_column, is_number
 from spn.traces.tables.sheet import Row, Sheet
 
 _CONDITION = re.compile(r"\s*(.+?)\s*(==?|!=|[<>]=?)\s*(.*?)\s*")
@@ -83,6 +83,8 @@ def make_matcher(relation: str, value: str) -> Callable[[str], bool]:
         return repr(float(text)) if is_short_number else text.casefold()
 
     values = {normalise(part.strip()) for part in (value, *value.split("|"))}
+    if not value:
+        values |= set(map(normalise, MISSING))
     return lambda text: (normalise(text) in values) == (relation != "!=")
 
 

@@ -26,17 +26,26 @@ Loaded = Mapping[Column, Series]
 _MIN_SUMMED = 8  # Fewer rows can add up to the last by chance.
 
 
+class Arrivals(NamedTuple):
+    """Sorted points in time with their lines. ``offset`` gives local times, if the hours are known."""
+
+    instants: Ints
+    lines: Ints
+    offset: int | None
+
+
 class Times(NamedTuple):
     """Durations in nanoseconds, with ``NO_TIME`` where they are unknown.
 
     ``durations`` has the shape (n, phases), and ``rows`` the row of the table for each of the n.
-    ``arrivals`` holds sorted local times since 1970, or since midnight, if the table has them.
+    ``ages`` has the time from each start without an end to the last timestamp, if there are any.
     """
 
     rows: Ints
     durations: Ints
     starts: Ints | None = None
-    arrivals: Ints | None = None
+    arrivals: Arrivals | None = None
+    ages: Ints | None = None
 
 
 def read_times(sample: Sample, meaning: Meaning, roles: Roles, loaded: Loaded) -> Times:
@@ -48,10 +57,10 @@ def read_times(sample: Sample, meaning: Meaning, roles: Roles, loaded: Loaded) -
     if meaning.reading is Reading.TOTAL:
         return _read_total(sample, series[0], roles, loaded)
     if meaning.reading is Reading.DIFFERENCE:
-        durations, starts = _read_differences(sample, series)
+        durations, starts, ages = _read_differences(sample, series)
         # Only numbers and numbered steps form a timeline. Dates may be years apart.
         is_timeline = roles.step or sample.contents[meaning.columns[1]] is Content.NUMBER
-        return Times(rows, durations[:, None], starts if is_timeline else None)
+        return Times(rows, durations[:, None], starts if is_timeline else None, ages=ages)
     sheet = sample.sheet
     scales = [find_scale(column, sheet.options, sheet.path) for column in meaning.columns]
     _check_units(sample, meaning.columns[0], roles.start, scales[0])
@@ -105,16 +114,23 @@ def _subtract(ends: Ints, starts: Ints) -> Ints:
     return np.where((ends == NO_TIME) | (starts == NO_TIME), NO_TIME, ends - starts)
 
 
-def _read_differences(sample: Sample, series: Sequence[Series]) -> tuple[Ints, Ints]:
+def _read_instants(sample: Sample, series: Sequence[Series]) -> Sequence[Ints]:
+    """Parse a column of ends and one of starts."""
     end, start = (s.column for s in series)
     contents = {sample.contents[end], sample.contents[start]}
     if Content.DATE not in contents:
-        ends, starts = (_read_clock(sample, s) for s in series)
-    elif contents <= {Content.DATE, Content.TEXT}:
-        ends, starts = derive_from_dates(series, _subtract)
-    else:
-        message = f"only one of {end.text!r} and {start.text!r} in {sample.sheet.path} has dates"
-        raise make_meaning_error(message, help="subtract two columns of the same kind")
+        return [_read_clock(sample, s) for s in series]
+    if contents <= {Content.DATE, Content.TEXT}:
+        return derive_from_dates(series, _subtract)
+    message = f"only one of {end.text!r} and {start.text!r} in {sample.sheet.path} has dates"
+    raise make_meaning_error(message, help="subtract two columns of the same kind")
+
+
+def _read_differences(sample: Sample, series: Sequence[Series]) -> tuple[Ints, Ints, Ints | None]:
+    """Return the durations, the starts and the ages."""
+    end, start = (s.column for s in series)
+    contents = {sample.contents[end], sample.contents[start]}
+    ends, starts = _read_instants(sample, series)
     durations = _subtract(ends, starts)
     known = durations != NO_TIME
     are_times_of_day = contents == {Content.CLOCK} and max(ends.max(), starts.max()) <= DAY
@@ -126,7 +142,11 @@ def _read_differences(sample: Sample, series: Sequence[Series]) -> tuple[Ints, I
         raise make_meaning_error(message, help=help)
     if are_times_of_day:  # A few minutes too early is a mistake, rather than nearly a day.
         durations[known & (durations < -UNITS["h"])] += DAY
-    return durations, starts
+    is_open = (ends == NO_TIME) & (starts != NO_TIME)
+    if not is_open.any():
+        return durations, starts, None
+    last = max(ends.max(), starts.max())
+    return durations, starts, np.where(is_open, last - starts, NO_TIME)
 
 
 def _read_total(sample: Sample, series: Series, roles: Roles, loaded: Loaded) -> Times:
@@ -173,9 +193,8 @@ def _read_arrivals(sample: Sample, series: Sequence[Series]) -> Times:
         _require_one_day(first, times, rows)
     rows = rows[np.argsort(times[rows], kind="stable")]
     has_hours = content is not Content.NUMBER or sample.find_unix_scale(first.column)
-    return Times(
-        rows[1:], np.diff(times[rows])[:, None], None, times[rows] + offset if has_hours else None
-    )
+    arrivals = Arrivals(times[rows], np.asarray(first.lines)[rows], offset if has_hours else None)
+    return Times(rows[1:], np.diff(arrivals.instants)[:, None], None, arrivals)
 
 
 def _require_one_day(series: Series, times: Ints, rows: Ints) -> None:

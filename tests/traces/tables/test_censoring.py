@@ -1,11 +1,22 @@
 """Censored rows of a table count as lower bounds, and are never dropped."""
 
 import numpy as np
+import pandas as pd
 import pytest
 
 import spn
+from spn.sgd.reading.sources import read_records
+from spn.traces.tables.limits import find_limit
 
 SECONDS = np.random.default_rng(5).integers(20, 900, 60)
+
+
+def solve(path, function, options=""):
+    """Return the mean of the durations that a model reads."""
+    call = f'{function}("{path.as_posix()}"{options})'
+    lines = f"dist d = {call}\n" if function == "joint" else ""
+    lines += f"place a = 1\ntimed t : a -> a ~ {'d.latency' if lines else call}"
+    return spn.parse(lines).net.transitions[0].distribution.mean()
 
 
 def write(tmp_path, cell):
@@ -30,10 +41,28 @@ def test_censored_row_needs_a_duration(tmp_path, cell):
         spn.fit(write(tmp_path, cell), "exp", censored="status=Timeout")
 
 
-def test_open_ticket_needs_an_end(tmp_path):
+def test_open_ticket_lasts_until_the_last_timestamp(tmp_path):
     (path := tmp_path / "t.csv").write_text("state,start_s,end_s\ndone,1,3\nopen,2,\ndone,4,9\n")
-    with pytest.raises(spn.DataError, match=r"line 3: '' in column end_s .*\n.*observation ended"):
-        spn.fit(path, "exp", censored="state=open")
+    for options in ({}, {"censored": "state=open"}, {"censored": "end_s="}):
+        assert spn.fit(path, "exp", **options).mean == pytest.approx((2 + 7 + 5) / 2)
+    for options in ({"censored": 0}, {"where": "end_s!="}):
+        assert spn.fit(path, "exp", **options).mean == pytest.approx((2 + 5) / 2)
+    assert spn.fit(spn.read_trace(path), "exp").mean == pytest.approx(7)
+    assert spn.fit(pd.read_csv(path), "exp").mean == pytest.approx(7)
+    with pytest.raises(spn.SpnError, match=r"(?s)1 unfinished row .*line 3.*end_s!="):
+        solve(path, "empirical")
+
+
+@pytest.mark.parametrize(
+    ("row", "reason"), [("cancelled,1002,", "has the state cancelled"), ("open,2,", "10 times")]
+)
+def test_row_that_may_have_ended_otherwise_is_asked_about(tmp_path, row, reason):
+    path = tmp_path / "t.csv"
+    path.write_text(f"state,start_s,end_s\ndone,1001,1003\n{row}\ndone,1004,1009\n")
+    with pytest.raises(spn.DataError, match=f"line 3 .*{reason}"):
+        spn.fit(path, "exp")
+    age = 1009 - int(row.split(",")[1])
+    assert spn.fit(path, "exp", censored="end_s=").mean == pytest.approx((7 + age) / 2)
 
 
 @pytest.mark.parametrize("cell", [">5000", "5000+", "timed out"])
@@ -45,7 +74,7 @@ def test_unmarked_bound_is_not_advised_away(tmp_path, cell):
 
 def test_censored_rows_are_no_group_that_differs(tmp_path):
     path = write(tmp_path, "5000")
-    assert "groups differ" in str(spn.fit(path, "exp").warnings)
+    assert "groups differ" in str(spn.fit(path, "exp", censored=0).warnings)
     assert "groups differ" not in str(spn.fit(path, "exp", censored="status=Timeout").warnings)
 
 
@@ -124,3 +153,92 @@ def test_status_of_something_else_is_unfinished_only_if_it_runs(tmp_path):
     path.write_text("duration_s,build_status\n2,running\n1,done\n6,done\n")
     with pytest.raises(spn.DataError, match="1 unfinished row"):
         spn.fit(path, "exp")
+
+
+CALLS = np.minimum(np.random.default_rng(2).exponential(1000, 400).round() + 1, 2000)
+
+
+def write_calls(tmp_path, title, ok, late):
+    rows = [f"{ms:.0f},{late if ms == 2000 else ok}" for ms in CALLS]
+    (path := tmp_path / "calls.csv").write_text("\n".join([f"latency_ms,{title}", *rows]))
+    return path
+
+
+@pytest.mark.parametrize(
+    ("layout", "answer"),
+    [
+        (("status", "ok", "Timeout"), "status=Timeout"),
+        (("status", "200", "504"), "status=504"),
+        (("timed_out", "False", "True"), "timed_out"),
+        (("host", "a", "a"), "latency_ms>=2 s"),
+    ],
+)
+def test_every_reader_asks_about_timeouts(tmp_path, layout, answer):
+    path = write_calls(tmp_path, *layout)
+    frame = pd.read_csv(path)
+    for read in (
+        lambda **options: spn.fit(path, "exp", **options).mean,
+        lambda **options: spn.fit(frame, "exp", name="latency_ms", **options).mean,
+        lambda **options: spn.fit(spn.read_trace(path, **options), "exp").mean,
+    ):
+        with pytest.raises(spn.DataError, match=f'censored = "{answer}"'):
+            read()
+        assert read(censored=answer) == pytest.approx(CALLS.sum() / (CALLS < 2000).sum() / 1e3)
+        assert read(censored=0) == pytest.approx(CALLS.mean() / 1e3)
+    assert spn.fit(frame, "exp", name="latency_ms", censored=CALLS == 2000).censored
+    for function in ("empirical", "joint"):
+        with pytest.raises(spn.SpnError, match=f'censored = "{answer}"'):
+            solve(path, function)
+        with pytest.raises(spn.SpnError, match="only a fit"):
+            solve(path, function, f', censored = "{answer}"')
+        assert solve(path, function, ", censored = 0") == pytest.approx(CALLS.mean() / 1e3)
+
+
+def test_selected_timeouts_are_complete(tmp_path):
+    path = write_calls(tmp_path, "code", "200", "504")
+    assert spn.fit(path, "exp", where="code=200|504").mean == pytest.approx(CALLS.mean() / 1e3)
+
+
+def test_timeout_without_a_duration_is_asked_about(tmp_path):
+    with pytest.raises(spn.DataError, match="1 unfinished row"):
+        spn.fit(write_jobs(tmp_path, "TIMEOUT,"), "exp")
+
+
+def test_limit_with_jitter():
+    rng = np.random.default_rng(3)
+    times = rng.exponential(1e9, 2000)
+    times = np.where(times < 3e9, times, 3e9 + rng.exponential(2e6, 2000))
+    assert find_limit(times) == 3 * 10**9
+
+
+CLEAN = {
+    "constant": lambda rng, n: np.full(n, 5.0),
+    "uniform": lambda rng, n: rng.uniform(1, 2, n),
+    "rounded": lambda rng, n: rng.integers(1, 21, n),
+    "rising": lambda rng, n: rng.triangular(0, 30, 30, n).round() + 1,
+    "few values": lambda rng, n: rng.choice([10, 20, 50], n, p=[0.7, 0.02, 0.28]),
+    "powers of two": lambda rng, n: 2 ** rng.integers(0, 12, n),
+    "lognormal": lambda rng, n: rng.lognormal(0, 1, n),
+}
+
+
+@pytest.mark.parametrize("name", CLEAN)
+def test_clean_durations_do_not_pile_up(name):
+    rng = np.random.default_rng(4)
+    samples = (CLEAN[name](rng, n) * 1e9 for n in (15, 30, 100, 250, 2000) for _ in range(200))
+    assert sum(find_limit(sample) > 0 for sample in samples) <= 5
+
+
+def test_steps_with_checkpoints_do_not_pile_up(tmp_path):
+    times = np.where(np.arange(200) % 10, np.random.default_rng(6).normal(100, 3, 200), 900)
+    rows = [f"{step},{time:.2f}" for step, time in enumerate(times)]
+    (path := tmp_path / "t.csv").write_text("\n".join(["step,duration_ms", *rows]))
+    assert len(spn.read_trace(path)) == 200
+    path.write_text("\n".join(["duration_ms", *(f"{time:.2f}" for time in times)]))
+    assert len(read_records([path], {}).trace) == 200
+
+
+def test_censored_durations_are_no_outliers():
+    times = np.append(np.random.default_rng(7).normal(1, 0.05, 200), [30, 30])
+    assert "outlier" in str(spn.fit(times, "lognormal").warnings)
+    assert "outlier" not in str(spn.fit(times, "lognormal", censored=times == 30).warnings)

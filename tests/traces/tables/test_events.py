@@ -125,7 +125,7 @@ def test_errors(tmp_path, text, options, message):
 
 def test_open_tickets_are_reported(tmp_path):
     values, warnings = read(
-        tmp_path, tickets() + "\nT40,A0,2026-05-01,\n", column="Closed - Opened"
+        tmp_path, tickets() + "\nT40,A0,2026-05-01,\n", column="Closed - Opened", censored=0
     )
     assert (len(values), ["line 42" in warning for warning in warnings]) == (40, [True])
 

@@ -23,7 +23,7 @@ def write_tickets(path, form, last=""):
 
 
 def fit(path):
-    return spn.fit(path, column="Closed - Opened", family="exp")
+    return spn.fit(path, column="Closed - Opened", family="exp", censored=0)
 
 
 @pytest.mark.parametrize(
