@@ -1,6 +1,6 @@
 """The ``spn fit`` command."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -140,13 +140,17 @@ class FitDurations(TableCommand):
         return x[is_used], cut[is_used]
 
     def _describe(self, fit: Fit) -> Iterator[ResultBlock]:
-        options = self.values(*FILE_OPTIONS["fit"]) | self.reader_options()
-        options = {name: value for name, value in options.items() if name in self.typed}
-        arguments = [f'"{self.file}"', *(f'{n} = "{value}"' for n, value in options.items())]
+        text = self._write_call("fit", FILE_OPTIONS["fit"]) if fit.is_long() else ""
+        replay = self._write_call("replay", FILE_OPTIONS["empirical"]) or "replay(…)"
+        return fit.describe_as(self.verbose, text, replay)
+
+    def _write_call(self, function: str, names: Sequence[str]) -> str:
+        """Return model text that reads the file with the typed options, or "" if there is none."""
+        options = self.values(*names) | self.reader_options()
+        typed = (f'{name} = "{value}"' for name, value in options.items() if name in self.typed)
+        arguments = [f'"{self.file}"', *typed]
         is_quotable = all(text.count('"') == 2 for text in arguments)
-        if fit.is_long() and is_quotable:
-            return fit.describe_as(f"fit({', '.join(arguments)})", self.verbose)
-        return fit.blocks(self.verbose)
+        return f"{function}({', '.join(arguments)})" if is_quotable else ""
 
     def _list_contents(self, trace: Trace) -> int:
         phases = self._phases(trace)

@@ -180,7 +180,7 @@ def _match_kaplan_meier(fitted: Fit, x: Floats, cut: Flags) -> Fit:
             log_likelihood=math.nan,
             aicc=math.nan,
             bic=math.nan,
-            ks=0.0,
+            ks=math.nan,
             reason=reason,
             warnings=(*fitted.warnings, warning),
         )

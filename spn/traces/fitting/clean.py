@@ -1,4 +1,4 @@
-"""Validation of samples, with warnings about zeros, outliers and dependence."""
+"""Validation of samples, with warnings about zeros and outliers."""
 
 import math
 from collections.abc import Sequence
@@ -11,7 +11,6 @@ from spn.core.distributions.base import to_floats
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import count
 from spn.core.immutable import immutable
-from spn.traces.fitting.independence import Independence
 from spn.traces.steps import WARMUP_RATIO, count_warmup
 
 Censoring = Sequence[bool] | Flags | None  # whether each duration was cut short
@@ -96,18 +95,13 @@ def equal(x: Floats, resolution: float) -> bool:
     return bool(np.ptp(x) <= max(resolution, EQUAL * x.mean()))
 
 
-def sample_warnings(
-    sample: Sample, resolution: float, independence: Independence | None
-) -> list[str]:
-    """Warn about a small sample, serial dependence and outliers."""
+def sample_warnings(sample: Sample, resolution: float) -> list[str]:
+    """Warn about a small sample and outliers."""
     x = sample.x
     warnings = []
     if len(x) < SMALL_SAMPLE:
         warnings.append(f"only {count(len(x), 'duration')}: parameters and family are uncertain")
     if len(x) >= 10 and not equal(x, resolution):
-        warnings += (
-            [independence.warning()] if independence is not None and independence.doubtful else []
-        )
         complete = slice(None) if sample.cut is None else ~sample.cut
         warnings += outlier_warnings(x[complete], sample.numbers[complete])
     return warnings

@@ -1,17 +1,171 @@
-"""Tests for serial dependence, and block resampling of dependent data."""
+"""Serial dependence: whether it can change a result, a test for it, and block resampling.
+
+Queues fill when the sum of many consecutive values departs from its mean. :func:`judge_order`
+therefore compares the means of windows with those of shuffled values. :func:`independence` asks
+only how much a sample says about its mean.
+"""
 
 import math
+from collections.abc import Iterator, Sequence
 
 import numpy as np
 lazy from scipy.special import bdtrc, chdtrc
 
 from spn.core.arrays import Floats, Ints
+from spn.core.expr.dimensions import TIME
+from spn.core.formatting import common_unit, number
 from spn.core.immutable import immutable
 
 LAGS = 10
 MIN_SAMPLE_SIZE = 20
 MIN_CORRELATION = 0.1  # autocorrelation below which dependence hardly matters
 SIGNIFICANCE = 1e-3
+WINDOWS = tuple(k * 10**power for power in range(1, 9) for k in (1, 2, 5))
+# The variance of the windows' sums, to which the waits of a busy queue are about proportional, must
+# be outside this range of multiples of that for shuffled values.
+SIMILAR_VARIANCES = 0.5, 1.5
+# Relative to the mean, the order must change the standard deviation of the windows' means by so
+# much that two of them overload a queue at 88 %, or one window by so much that it does at 83 %.
+MIN_SPREAD = 0.07
+MIN_PEAK = 0.2
+MAX_SHUFFLED = 200_000
+
+
+@immutable(kw_only=True)
+class OrderEffect:
+    """What independent draws lose of a recording.
+
+    Attributes
+    ----------
+    sentence : str
+        The numbers below in words, without a capital or a full stop.
+    window : int
+        The number of consecutive values for which the difference is clearest.
+    recorded, shuffled : float
+        The most extreme sum of such a window in seconds, in the recorded and in a random order.
+    variance_ratio : float
+        The variance of the windows' sums over that in a random order. Above 1, independent draws
+        understate queues. Below 1, the recording is more regular than they are.
+    """
+
+    sentence: str
+    window: int
+    recorded: float
+    shuffled: float
+    variance_ratio: float
+
+
+def judge_order(values: Sequence[float] | Floats, *, are_gaps: bool) -> OrderEffect | None:
+    """Return what independent draws would lose of durations in seconds, or None if it is little.
+
+    The effect must be both large and beyond chance. `are_gaps` says that the values are the times
+    between arrivals, which changes only the description. The result is deterministic.
+    """
+    x = np.asarray(values, dtype=float)
+    if len(x) < MIN_SAMPLE_SIZE or _is_sorted(x):
+        return None
+    scratch = x.copy()  # Allocating is the slowest part of a pass over many values.
+    if not (found := list(_compare_windows(scratch))):
+        # A few huge values, such as the nights in a log of arrivals, can hide a pattern in the rest.
+        cap = np.quantile(x[:: len(x) // 10_000 + 1], 0.95)
+        found = list(_compare_windows(np.minimum(x, cap, out=scratch)))
+    return _describe_order(x, *max(found)[1:], are_gaps) if found else None
+
+
+def _is_sorted(x: Floats) -> bool:
+    """Return whether the values were sorted, and so have lost their order. One step is no proof."""
+    rises, falls = np.count_nonzero(x[1:] > x[:-1]), np.count_nonzero(x[1:] < x[:-1])
+    return not (rises and falls) and rises + falls != 1
+
+
+def _compare_windows(x: Floats) -> Iterator[tuple[float, int, float]]:
+    """Yield the evidence, the length and the variance ratio of each window that shows an effect.
+
+    This overwrites `x`.
+    """
+    n = len(x)
+    if (top := x.max()) == x.min():
+        return
+    mean = x.mean()
+    x -= mean
+    x /= mean
+    variance = float(np.einsum("i,i", x, x)) / (n - 1)
+    skewness = float(np.einsum("i,i,i", x, x, x)) / n / variance**1.5
+    # Longer windows are put together from the shortest, which saves passes over the values.
+    edges = _divide(n, n // WINDOWS[0])
+    sums = np.cumulative_sum(np.add.reduceat(x, edges[:-1]), include_initial=True)
+    for window in (w for w in WINDOWS if 2 * w <= n):
+        ends = _divide(len(edges) - 1, n // window)
+        sizes = np.diff(edges[ends])
+        means = np.diff(sums[ends]) / sizes
+        # As in an analysis of variance, shuffled values give a ratio of 1 on average.
+        ratio = float((sizes * means**2).sum()) / (len(means) - 1) / variance
+        if SIMILAR_VARIANCES[0] < ratio < SIMILAR_VARIANCES[1]:
+            continue
+        noise = math.sqrt(variance / window)
+        # Neither chance nor a single outlier makes an episode.
+        allowance = noise * math.sqrt(2 * math.log(len(means))) + (top / mean - 1) / window
+        has_episode = ratio > 1 and np.abs(means).max() - allowance > MIN_PEAK
+        if has_episode or noise * math.sqrt(abs(ratio - 1)) > MIN_SPREAD:
+            evidence = _weigh_ratio(ratio, len(means) - 1, skewness**2 / math.sqrt(n * window / 2))
+            if evidence > -math.log(SIGNIFICANCE):
+                yield evidence, window, ratio
+
+
+def _divide(n: int, parts: int) -> Ints:
+    """Return the edges of nearly equal parts of ``range(n)``."""
+    return np.arange(parts + 1) * n // parts
+
+
+def _weigh_ratio(ratio: float, freedom: int, extra_skewness: float) -> float:
+    """Return minus the logarithm of a bound on the probability of a ratio for shuffled values.
+
+    The ratio is a sum over the pairs in a window, and nearly chi-squared. Rare large values add to
+    its skewness, since two may meet by chance. This is Chernoff's bound for the gamma distribution
+    with the same three moments.
+    """
+    shape = freedom / 2
+    if ratio > 1:
+        skewness = 2 / math.sqrt(shape) + extra_skewness
+        ratio = 1 + (ratio - 1) * math.sqrt(shape) * skewness / 2
+        shape = 4 / skewness**2
+    ratio = max(ratio, 0.1)  # With few distinct values, the sums may be equal by chance.
+    return shape * (ratio - 1 - math.log(ratio))
+
+
+def _describe_order(x: Floats, window: int, ratio: float, are_gaps: bool) -> OrderEffect:
+    def find_extremes(values: Floats) -> tuple[float, float]:
+        blocks = np.add.reduceat(values, np.arange(0, len(values), step))[: len(values) // step]
+        totals = np.cumulative_sum(blocks, include_initial=True)
+        sums = totals[window // step :] - totals[: -window // step]
+        return float(sums.min()), float(sums.max())
+
+    # Extremes grow slowly with the number of windows, so some stand for all in a long recording.
+    is_long = len(x) > MAX_SHUFFLED
+    step = WINDOWS[0] if is_long else 1
+    size = max(MAX_SHUFFLED, window) if is_long else len(x)
+    drawn = np.random.default_rng(0).choice(x, size, replace=is_long)
+    ends = list(zip(find_extremes(x), find_extremes(drawn), strict=True))
+    contrasts = [abs(a - b) / (max(a, b) or 1) for a, b in ends]
+    # Short gaps and long durations fill queues, so they are named unless they hardly differ.
+    end = int(not are_gaps)
+    if contrasts[end] < contrasts[1 - end] / 3:
+        end = 1 - end
+    recorded, shuffled = ends[end]
+    times = [total if are_gaps else total / window for total in ends[end]]
+    unit, size = common_unit(times, TIME)
+    ours, theirs = (f"{number(time / size, 3)} {unit}" for time in times)
+    if are_gaps:
+        subject = f"the {('busiest', 'quietest')[end]} {window:,} arrivals in a row take {ours}"
+    else:
+        subject = f"the {('fastest', 'slowest')[end]} {window:,} durations in a row average {ours}"
+    return OrderEffect(
+        sentence=f"{subject}, where independent draws would give about {theirs}",
+        window=window,
+        recorded=recorded,
+        shuffled=shuffled,
+        variance_ratio=ratio,
+    )
 
 
 @immutable(kw_only=True)
@@ -33,28 +187,6 @@ class Independence:
         """Whether the dependence is both significant and large enough to matter."""
         return (
             self.p_value < SIGNIFICANCE and max(abs(c) for c in self.correlations) > MIN_CORRELATION
-        )
-
-    def warning(self) -> str:
-        """Describe the consequences of the dependence, or return "" if none was detected."""
-        if not self.doubtful:
-            return ""
-        lag = max(range(len(self.correlations)), key=lambda i: abs(self.correlations[i]))
-        message = (
-            f"consecutive durations are correlated (autocorrelation {self.correlations[0]:.2f}"
-        )
-        if lag:
-            message += f", {self.correlations[lag]:.2f} at lag {lag + 1}"
-        effect = f"they are equivalent to {self.effective:.4g} independent ones"
-        if self.effective < 0.95 * self.n:
-            effect += (
-                f": standard errors are {math.sqrt(self.n / self.effective):.2g} times as large, "
-                "p-values too small"
-            )
-        return (
-            f"{message}; Ljung-Box p {_format_p_value(self.p_value)}); {effect}; a model draws "
-            "them "
-            "independently"
         )
 
 
@@ -118,7 +250,3 @@ def in_blocks(n: int, block: int, rng: np.random.Generator) -> Ints:
         return rng.integers(0, max(n, 1), n)
     starts = rng.integers(0, n, math.ceil(n / block))
     return (starts[:, None] + np.arange(block)).ravel()[:n] % n
-
-
-def _format_p_value(p: float) -> str:
-    return f"{p:.2g}" if p >= 1e-10 else "below 1e-10"

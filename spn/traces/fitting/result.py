@@ -13,7 +13,7 @@ from spn.core.immutable import immutable
 from spn.core.result import value_to_json
 from spn.core.table import Align, Column, Table
 from spn.traces.arrivals import describe_change, write_schedule
-from spn.traces.fitting.independence import Independence
+from spn.traces.fitting.independence import Independence, OrderEffect
 from spn.traces.records import CHANGING_RATE
 
 SHORT_DIGITS = 4
@@ -66,7 +66,8 @@ class Fit(Tabular):
     log_likelihood, aicc, bic : float
         Totals over the sample; NaN for distributions without a density.
     ks, ad : float
-        Kolmogorov-Smirnov distance and Anderson-Darling statistic of the positive durations.
+        Kolmogorov-Smirnov distance and Anderson-Darling statistic of the positive durations;
+        NaN if the distribution consists of these durations.
     p_value, ad_p_value : float or None
         Their parametric bootstrap p-values, if available.
     cross_validated : float
@@ -79,6 +80,9 @@ class Fit(Tabular):
         Caveats about the sample or the fit.
     independence : Independence or None
         Test for serial dependence; None for small samples.
+    order_effect : OrderEffect or None
+        What independent draws lose of the recorded order, as a ``sentence`` and as numbers. It is
+        None unless that can change a result.
     zeros, censored : int
         Numbers of zeros modelled as a point mass and of censored durations.
     source : str
@@ -111,11 +115,17 @@ class Fit(Tabular):
     ad_p_value: float | None = None
     cross_validated: float = math.nan
     independence: Independence | None = None
+    order_effect: OrderEffect | None = None
     zeros: int = 0
     censored: int = 0
     method: str = "likelihood"
     matches_mean: bool = False
     hourly_rates: Mapping[int, float] = field(default_factory=dict)
+
+    @property
+    def repeats_sample(self) -> bool:
+        """Whether the distribution is the sample or its histogram, and agrees with it by design."""
+        return self.family in ("empirical", "smooth")
 
     def describe(self) -> str:
         """Summarise the distribution and its sample in one line."""
@@ -155,6 +165,7 @@ class Fit(Tabular):
             "independence": None
             if self.independence is None
             else {k: value_to_json(v) for k, v in asdict(self.independence).items()},
+            "order_effect": self.order_effect and asdict(self.order_effect),
             "method": self.method,
             "criterion": self.criterion,
             "reason": self.reason,
@@ -206,7 +217,7 @@ class Fit(Tabular):
 
     def blocks(self, verbose: bool = False) -> Iterator[ResultBlock]:
         """Yield the distribution, its closest rivals and warnings; if `verbose`, all families."""
-        return self.describe_as(self.literal() if verbose else self._round_literal(), verbose)
+        return self.describe_as(verbose)
 
     def _round_literal(self) -> str:
         """Return short text that a model accepts, or a summary of a long empirical distribution."""
@@ -217,16 +228,17 @@ class Fit(Tabular):
             return _format_distribution(self.distribution, digits)
         return self.distribution.spelling(Style(unit="s", digits=digits, is_source=True))
 
-    def describe_as(self, text: str, verbose: bool) -> Iterator[ResultBlock]:
-        """Yield the blocks, with the distribution written as `text`."""
+    def describe_as(
+        self, verbose: bool, text: str = "", replay: str = 'replay("FILE", …)'
+    ) -> Iterator[ResultBlock]:
+        """Yield the blocks, with `text` for the distribution and `replay` for the recording."""
+        text = text or (self.literal() if verbose else self._round_literal())
         warnings = self.warnings
         if self.hourly_rates:
             change = f"{CHANGING_RATE.capitalize()}, {describe_change(self.hourly_rates)}."
             yield f"{change} Put these lines in your model instead:"
             yield f"\n{self.schedule()}\n"
-            # A changing rate also makes the gaps dependent.
-            implied = self.independence.warning() if self.independence else ""
-            warnings = tuple(w for w in warnings if w != implied and CHANGING_RATE not in w)
+            warnings = tuple(w for w in warnings if CHANGING_RATE not in w)
         yield f"The fitted distribution is {text}."
         kinds = ((self.zeros, "of them 0"), (self.censored, "censored"))
         remarks = [self.source] if self.source else []
@@ -241,6 +253,14 @@ class Fit(Tabular):
         if verbose or not self.hourly_rates:
             yield from self._describe_quality(verbose)
         yield from (f"warning: {warning}" for warning in warnings)
+        if effect := self.order_effect:
+            error = "understate" if effect.variance_ratio > 1 else "overstate"
+            # A replay would take the bounds of censored durations for their values.
+            advice = "" if self.censored else f" To keep the order, write {replay} in the model."
+            yield (
+                f"The order of these durations matters: {effect.sentence}. Any distribution loses "
+                f"that order, and so can {error} queues.{advice}"
+            )
 
     def _describe_quality(self, verbose: bool) -> Iterator[ResultBlock]:
         if self.alternatives and verbose:
@@ -257,10 +277,12 @@ class Fit(Tabular):
             )
         elif not math.isnan(self.ks):
             yield f"The Kolmogorov-Smirnov distance from the data is {number(self.ks, 2)}."
+        elif self.repeats_sample:
+            yield "It is made of the durations themselves, so there is no fit to test."
 
     def document_blocks(self) -> Iterator[ResultBlock]:
         """Yield the blocks with all families."""
-        return self.describe_as(_format_distribution(self.distribution), verbose=True)
+        return self.describe_as(True, _format_distribution(self.distribution))
 
     def _tabulate_best(self) -> Table:
         criterion = "BIC" if self.criterion == "bic" else "AICc"

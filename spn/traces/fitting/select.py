@@ -52,7 +52,7 @@ from spn.traces.fitting.goodness_of_fit import (
     spread_ties,
     steps_of,
 )
-from spn.traces.fitting.independence import independence
+from spn.traces.fitting.independence import independence, judge_order
 from spn.traces.fitting.inputs import Selection, select_durations
 from spn.traces.fitting.maxima import find_mismatch, match_mean
 from spn.traces.fitting.method_of_moments import by_moments
@@ -233,15 +233,17 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
 def _fit_selected(selected: Selection, censored: Censoring, zeros: str, options: FitOptions) -> Fit:
     """Fit the positive durations, and add the zeros and the warnings about the sample."""
     sample = clean(selected.durations, censored, zeros)
-    dependence_test = independence(
-        validate_durations(selected.durations) if sample.keeps_zeros else sample.x
-    )
+    series = validate_durations(selected.durations) if sample.keeps_zeros else sample.x
     warnings = [
         *selected.warnings,
         *sample.warnings,
-        *sample_warnings(sample, options.resolution, dependence_test),
+        *sample_warnings(sample, options.resolution),
     ]
-    result = replace(_fit_positive(sample, options, warnings), independence=dependence_test)
+    result = replace(
+        _fit_positive(sample, options, warnings),
+        independence=independence(series),
+        order_effect=judge_order(series, are_gaps=selected.source.startswith("diff(")),
+    )
     if sample.zeros and sample.keeps_zeros:
         result = _with_zeros(result, sample)
     size = result.n - result.censored
@@ -566,6 +568,7 @@ def _without_density(
     distribution = NOT_BY_LIKELIHOOD[name](x)
     cv = compute_cv(x) if np.ptp(x) > 0 else 0.0
     constant = name == "det" and equal(x, 0.0)
+    ks = distance(distribution, x) if name == "det" else math.nan  # The others repeat the sample.
     if name == "det" and not constant:
         warnings = [
             *warnings,
@@ -581,7 +584,7 @@ def _without_density(
         log_likelihood=math.nan,
         aicc=math.nan,
         bic=math.nan,
-        ks=0.0 if constant or name == "empirical" else _step_distance(distribution, x),
+        ks=0.0 if constant else ks,
         p_value=None,
         criterion=options.criterion if candidates else "",
         reason=reason,
@@ -590,20 +593,6 @@ def _without_density(
         source=options.source,
         seed=options.seed,
     )
-
-
-def _step_distance(distribution: Distribution, x: Floats) -> float:
-    """Return the KS distance, allowing mixtures of point masses and densities."""
-    if (
-        distribution.atoms() is not None
-        or not isinstance(distribution, Mixture)
-        or not any(isinstance(p, Deterministic) for _, p in distribution.parts)
-    ):
-        return distance(distribution, x)
-    values, counts = np.unique(x, return_counts=True)
-    after = np.cumsum(counts) / len(x)
-    below = np.abs(after - counts / len(x) - distribution.cdf(np.nextafter(values, 0)))
-    return float(max(np.abs(after - distribution.cdf(values)).max(), below.max()))
 
 
 def _with_zeros(fitted: Fit, sample: Sample) -> Fit:

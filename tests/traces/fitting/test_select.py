@@ -202,7 +202,7 @@ def test_requested_empirical_fit_keeps_the_sample() -> None:
     assert [float(v) for v in fit_result.distribution.values] == [0.1, 0.3]
     assert fit_result.distribution.weights == pytest.approx((1 / 3, 2 / 3))
     assert math.isnan(fit_result.aicc)
-    assert fit_result.ks == pytest.approx(0, abs=1e-15)
+    assert math.isnan(fit_result.ks) and "no fit to test" in str(fit_result)
 
 
 def test_poor_fits_fall_back_to_empirical() -> None:
@@ -230,7 +230,6 @@ def test_a_nearly_constant_sample_keeps_a_simple_distribution() -> None:
 @pytest.mark.parametrize(
     ("durations", "text"),
     [
-        (np.abs(np.cumsum(RNG(15).normal(0, 1, 200))) + 1, "consecutive durations are correlated"),
         (
             [5.0, *RNG(16).gamma(100, 0.001, 100)],
             r"1 outlier .*\(5 s at position 1\); the first duration may be a warm-up",
@@ -245,7 +244,7 @@ def test_a_nearly_constant_sample_keeps_a_simple_distribution() -> None:
             "no family reproduces",
         ),
     ],
-    ids=["correlated", "outlier", "zeros", "few", "poor"],
+    ids=["outlier", "zeros", "few", "poor"],
 )
 def test_warnings(durations: Any, text: str) -> None:
     import re
@@ -340,7 +339,7 @@ def test_ties_are_not_correlation() -> None:
     3.3 standard errors, 1e-3).
     """
     fit_result = fit(np.where(RNG(23).random(1000) < 0.5, 1.0, 2.0), "lognormal")
-    assert not any("correlated" in w for w in fit_result.warnings)
+    assert fit_result.order_effect is None
 
 
 def test_a_cv_of_one_over_a_root_is_a_single_erlang_distribution_whatever_the_rounding() -> None:

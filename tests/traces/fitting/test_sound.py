@@ -123,9 +123,7 @@ def test_dependence_is_reported_with_its_effect() -> None:
         1 + 2 * sum(lagged), abs=2 * sum(range(1, 11)) * 3 / 4000
     )
     assert dependence.p_value < 1e-10
-    warning = next(w for w in fit(x, "lognormal", samples=0).warnings if "correlated" in w)
-    assert "standard errors are 2." in warning
-    assert "independent ones" in warning
+    assert fit(x, "lognormal", samples=0).independence == dependence
 
 
 def test_the_test_of_independence_has_its_size() -> None:
@@ -145,7 +143,8 @@ def test_the_test_of_independence_has_its_size() -> None:
 
 def test_a_period_is_found_at_its_lag() -> None:
     x = np.tile([1.0, 2.0, 5.0, 4.0], 100) + RNG(7).random(400)
-    assert "at lag " in next(w for w in fit(x, "gamma", samples=0).warnings if "correlated" in w)
+    dependence = independence(x)
+    assert dependence.doubtful and np.argmax(dependence.correlations) + 1 == 4
 
 
 # --- censored durations, zeros --------------------------------------------------------------------
@@ -244,7 +243,7 @@ def test_smoothing_keeps_mean_and_variance(values: list[float], cells: int) -> N
 def test_smoothing_follows_the_durations() -> None:
     x = RNG(13).gamma(3, 1, 2500)
     fit_result = fit(x, "smooth")
-    assert fit_result.ks < 0.02
+    assert scipy.stats.kstest(x, fit_result.distribution.cdf).statistic < 0.02
     assert len(fit_result.distribution.parts) == 50  # type: ignore[attr-defined]
 
 
@@ -505,9 +504,9 @@ def test_censoring_keeps_the_warning_about_outliers() -> None:
 def test_rare_slow_episodes_are_dependence() -> None:
     """The values have an autocorrelation of about 0.9, but their ranks of only 0.07."""
     durations = np.random.default_rng(1).lognormal(0, 0.1, 4000)
-    assert "correlated" not in str(fit(durations, "gamma", samples=0).warnings)
+    assert not independence(durations).doubtful
     durations[np.arange(4000) % 1000 < 25] *= 5
-    assert "correlated" in str(fit(durations, "gamma", samples=0).warnings)
+    assert independence(durations).doubtful
 
 
 @pytest.mark.parametrize("source", ['empirical("waits.csv")', 'fit("waits.csv", family = "exp")'])
@@ -534,7 +533,7 @@ def test_runs_of_zeros_widen_the_bootstrap(tmp_path: Path) -> None:
     values, _ = durations(spn.read_trace(path))
     assert values == pytest.approx(waits / 1000)
     fitted = fit_file(path, family="gamma", samples=0)
-    assert any("correlated" in warning for warning in fitted.warnings)
+    assert fitted.independence.doubtful and fitted.order_effect
     standard_error = waits.std() / 1000 / math.sqrt(2000)  # of independent durations
     assert bootstrap(fitted, values, 50).values()["mean"].std() > 4 * standard_error
 
