@@ -22,6 +22,7 @@ lazy from spn.experiments.sweep import sweep
 lazy from spn.experiments.transient import transient
 lazy from spn.io.analyses import states, structure
 lazy from spn.io.loading import load, parse
+lazy from spn.io.replays import replay
 lazy from spn.sgd.comparison.run import compare
 lazy from spn.sgd.hardware.cluster import Cluster, read_cluster
 lazy from spn.sgd.job.profile import Profile
@@ -103,6 +104,7 @@ __all__ = [
     "read_cluster",
     "read_profile",
     "read_trace",
+    "replay",
     "save",
     "sensitivity",
     "simulate",

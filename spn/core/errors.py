@@ -20,6 +20,7 @@ OPEN_QUESTION = "W0313"  # the question of which tokens are gradients
 LOST_JOBS = "W0315"  # the question of whether the jobs that never arrive count
 RACING_READ = "W0325"  # that of whether a read comes before an update of the same instant
 WRONG_FORMULA = "W0326"  # that of a formula which contradicts the applied gradients
+RECORDED_ORDER = "W0404"  # that of independent draws from values that depend on each other
 MEASURE_QUESTIONS = LOST_JOBS, RACING_READ, WRONG_FORMULA  # an analysis may first raise these
 NO_TIMES = "W0501"  # the warning about an imported net whose file gives no delays
 MAX_LISTED_NAMES = 20  # as alternatives to an unknown one

@@ -44,6 +44,7 @@ class NoteKind(StrEnum):
     STORM = auto()  # A simulation shows a calm state, to which the net may one day not return.
     OTHER_EXITS = auto()  # A delay is that of only those jobs that reach its end.
     UNFINISHED_JOBS = auto()  # Some jobs that start within the horizon never end.
+    REPLAY = auto()  # The result holds for the recordings that the net replays.
     DISCARDS = auto()  # Some gradients are never applied.
     UNDEFINED = auto()  # Some measures have no value, as after a division by zero.
     ROUGH_INTERVAL = auto()  # An interval is wide, or its measure seldom varied.

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from fractions import Fraction
 from functools import wraps
+from itertools import filterfalse
 from pathlib import Path
 from typing import Any, cast
 
@@ -15,6 +16,10 @@ import numpy as np
 
 from spn.core import resources
 from spn.core.arrays import Floats
+from spn.core.distributions.base import Distribution
+from spn.core.distributions.factory import build_distribution
+from spn.core.distributions.families import FAMILIES
+from spn.core.distributions.family import assign
 from spn.core.errors import DataError, ModelError, make_error
 from spn.core.expr.nodes import Exact
 from spn.core.files import track
@@ -30,10 +35,12 @@ from spn.io.sources import (
 from spn.lang.distributions import Fitted, Resolver
 from spn.lang.include import Reader
 from spn.lang.syntax.ast import Text
+lazy from spn.io.replays import replay_file
 lazy from spn.lang.distribution_files import FILE_OPTIONS
 lazy from spn.traces import read_rows
 lazy from spn.traces.fitting import fit_file
 lazy from spn.traces.fitting.clean import outlier_warnings
+lazy from spn.traces.fitting.independence import describe_lost_order, is_about_order, judge_order
 lazy from spn.traces.fitting.inputs import select_durations
 lazy from spn.traces.fitting.recorded import read_recorded
 lazy from spn.traces.fitting.resample import refit_resampled, resample_indices
@@ -64,7 +71,7 @@ def _remembered[T](read: Callable[..., T]) -> Callable[..., T]:
 
 
 class Files(Resolver, Reader):
-    """File access for ``fit``, ``empirical``, ``joint`` and ``import``.
+    """File access for ``fit``, ``empirical``, ``replay``, ``joint`` and ``import``.
 
     With a ``bootstrap_seed``, the data are resampled with replacement. ``overrides`` names the
     values that were given by the caller, whose paths are relative to the working directory.
@@ -158,7 +165,7 @@ class Files(Resolver, Reader):
         return Fitted(
             distribution=fitted.distribution,
             description=fitted.describe(),
-            warnings=fitted.warnings,
+            warnings=tuple(filterfalse(is_about_order, fitted.warnings)),
         )
 
     @_remembered
@@ -181,17 +188,31 @@ class Files(Resolver, Reader):
         return np.asarray(np.column_stack(list(columns.values())) / 1e9)
 
     @_remembered
-    def samples(self, file: Text, options: Mapping[str, str]) -> tuple[Exact, ...]:
-        """Read the durations for ``empirical``, in seconds."""
+    def empirical(self, file: Text, options: Mapping[str, str]) -> Distribution:
+        """Read the durations for ``empirical``."""
         reading = dict(options)
         name = reading.pop("name", None)
         mark = reading.pop("mark", None)
         recorded = read_recorded(self._find(file), name, mark, reading)
         values = recorded.durations
         seconds = values / 1e9
-        self.warnings += [*recorded.warnings, *recorded.pooling, *outlier_warnings(seconds)]
+        pooling = filterfalse(is_about_order, recorded.pooling)
+        self.warnings += [*recorded.warnings, *pooling, *outlier_warnings(seconds)]
         self.sample_sizes.append(len(values))
-        return tuple(Fraction(v, 10**9) for v in values[self._select(file, seconds)].tolist())
+        exact = tuple(Fraction(v, 10**9) for v in values[self._select(file, seconds)].tolist())
+        distribution = build_distribution(FAMILIES["empirical"], {"values": exact})
+        effect = judge_order(seconds, are_gaps=recorded.are_instants)
+        assign(distribution, lost_order=describe_lost_order(effect, recorded.pooling))
+        return distribution
+
+    @_remembered
+    def replay(self, file: Text, options: Mapping[str, str]) -> Distribution:
+        """Read the durations for ``replay``. A bootstrap leaves them as they are."""
+        reading = dict(options)
+        position = reading.pop("position", "")
+        distribution, warnings = replay_file(self._find(file), file.value, reading, position)
+        self.warnings += warnings
+        return distribution
 
     def _select(self, file: Text, values: Any) -> Any:
         """Return the index of the values to use. Equally long series of a file share one draw."""

@@ -83,12 +83,15 @@ def draw_work(sim: pointer[Simulation], t: Index) -> double:
             index += 1
     leaf = sim.net.leaves + index
     parameters = sim.net.parameters + leaf.parameters.begin
-    if leaf.joint >= 0:
-        leaf = update_joint(sim, leaf)
-        joint = sim.joints + leaf.joint
-        value = joint.value
-        if leaf.sampler == Sampler.COLUMN:
-            value = parameters[cast(Index, joint.level * span_size(leaf.parameters))]
+    if leaf.column >= 0:
+        if leaf.sampler == Sampler.REPLAY:
+            value = read_recorded(sim, leaf)
+        else:
+            leaf = update_joint(sim, leaf)
+            joint = sim.joints + leaf.joint
+            value = joint.value
+            if leaf.sampler == Sampler.COLUMN:
+                value = parameters[cast(Index, joint.level * span_size(leaf.parameters))]
     elif sim.tapes != NULL and leaf.sampler != Sampler.DETERMINISTIC:
         value = read_tape(sim, t, index)
     else:
@@ -115,6 +118,21 @@ def keep_resolvable(sim: pointer[Simulation], leaf: pointer[Leaf], ticks: double
     if leaf.least > 0 and 0 < ticks < threshold:
         return threshold / (1 + log(threshold) - log(ticks))
     return ticks
+
+
+@cfunc
+@nogil
+@exceptval(check=False)
+def read_recorded(sim: pointer[Simulation], leaf: pointer[Leaf]) -> double:
+    """Return the next value of a replay, as :meth:`spn.core.net.replays.Cursor.read` does.
+
+    The parameters are the offset of its values, their number, the starting row and the first value.
+    """
+    p = sim.net.parameters + leaf.parameters.begin
+    count: int64_t = sim.column_draws[leaf.column]
+    sim.column_draws[leaf.column] += 1
+    row: int64_t = (cast(int64_t, p[2]) + count) % cast(int64_t, p[1])
+    return sim.net.recorded[cast(int64_t, p[0]) + row] if count else p[3]
 
 
 @cfunc

@@ -20,7 +20,7 @@ from cython import (
 )
 from cython.cimports.libc.stdint import int64_t
 from cython.cimports.libc.string import memcpy
-from cython.cimports.spn.kernels.common import Index, Matrix
+from cython.cimports.spn.kernels.common import Index, Matrix, Vector
 from cython.cimports.spn.kernels.tables import Cell, Context, Net, Record, Span
 
 from spn.kernels.memory import Arena
@@ -67,6 +67,14 @@ class NetTables:
         load_table(arena, tables.groups, address(net.groups))
         load_table(arena, tables.components, address(net.components))
         load_table(arena, tables.rewards, address(net.rewards))
+        if tables.recorded:
+            count = sum(map(len, tables.recorded))
+            net.recorded = cast(pointer[double], arena.allocate(count, sizeof(double)))
+            target: pointer[double] = net.recorded
+            values: Vector
+            for values in tables.recorded:
+                memcpy(target, address(values[0]), len(values) * sizeof(double))
+                target += len(values)
         net.n_measured = net.size.rewards
         if controls is not None:
             load_controls(arena, controls, net)

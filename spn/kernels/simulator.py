@@ -39,6 +39,7 @@ from cython.cimports.spn.kernels.state import Simulation, Stream, Tape
 from spn.kernels.clock_pool import clocks_of, count_running
 from spn.kernels.controls import add_controls
 from spn.kernels.event_loop import simulate
+from spn.kernels.event_queue import elapsed
 from spn.kernels.firing import move_tokens
 from spn.kernels.memory import Arena
 from spn.kernels.net import NetTables, load_table, new_context
@@ -287,6 +288,31 @@ class Trajectory:
             for slot in range(count_running(sim, t)):
                 origins.add(clocks_of(sim, t).running[slot].origin)
         return origins
+
+    def count_replayed(self, column: Index) -> int:
+        """Return the number of values that the cursor of a replay has given."""
+        return self.sim.column_draws[column]
+
+    def list_remaining(self, t: Index) -> list[float]:
+        """Return the ticks of work or latency that are left of each clock of a timed transition."""
+        sim = address(self.sim)
+        transition = sim.net.transitions + t
+        if transition.single_clock:
+            position = sim.queue.positions[t]
+            return [elapsed(sim.state.now, sim.queue.events[position - 1].due)] if position else []
+        clocks = clocks_of(sim, t)
+        remaining = []
+        for slot in range(count_running(sim, t)):
+            clock = clocks.running + slot
+            if transition.group < 0 or clock.delayed:
+                remaining.append(elapsed(sim.state.now, clock.due))
+            else:
+                group = sim.groups + transition.group
+                done = group.rate * elapsed(group.since, sim.state.now)
+                remaining.append(elapsed(group.attained, clock.due) - done)
+        for slot in range(sim.transitions[t].n_suspended):
+            remaining.append(clocks.suspended[slot].due.high)
+        return remaining
 
     # --- saved states and random streams
 

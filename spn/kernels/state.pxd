@@ -253,7 +253,7 @@ cdef struct Simulation:
     Network network
     Integral* link_usage
     JointState* joints
-    int64_t* column_draws  # JointState.draws when the column was last read
+    int64_t* column_draws  # JointState.draws when the column was last read, or a cursor's draws
 
     # Direct method. Node i of the tree is the sum of nodes 2i and 2i + 1.
     double* clock_rates  # by ordinal; NULL for the event queue

@@ -16,7 +16,7 @@ cpdef enum Op:
 cpdef enum Sampler:
     DETERMINISTIC, EXPONENTIAL, UNIFORM, GAMMA, HYPEREXPONENTIAL, HYPOEXPONENTIAL, COXIAN
     PHASE_TYPE, WEIBULL, LOGNORMAL, PARETO, NORMAL, TRIANGULAR, BETA, EMPIRICAL, ERLANG, COLUMN
-    HISTOGRAM
+    HISTOGRAM, REPLAY
 
 cpdef enum ArcType:  # in the order of evaluation
     INPUT, TEST, INHIBITOR, FLUSH, OUTPUT
@@ -62,8 +62,8 @@ cdef struct Leaf:  # the mixture component shift + scale * X
     int sampler
     bint discrete  # its values are whole ticks
     Span parameters
-    int joint  # the joint distribution or shared draw, if any, and a net-wide column number
-    int column
+    int joint  # the joint distribution or shared draw, if any
+    int column  # if any, a net-wide number of its column or of the cursor of its replay
     double scale
     double shift
     double least  # limits that keep a continuous value off the ends of its range
@@ -247,6 +247,7 @@ cdef struct Net:
     int* indices
     int64_t* initial
     double* parameters
+    double* recorded  # the values of all replays
     double* bandwidths
     Instruction* instructions
     Program* programs

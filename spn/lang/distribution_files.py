@@ -1,5 +1,7 @@
 """File arguments and dimension checks shared by ordinary and joint distributions."""
 
+from dataclasses import replace
+
 from spn.core.errors import closest_match
 from spn.core.expr.dimensions import Dimension
 from spn.lang.infer import Context, Inference, describe_dimension
@@ -10,6 +12,7 @@ _READING = ("name", "mark", "column", "pattern", *_TABLE)
 FILE_OPTIONS = {
     "fit": (*_READING, "family", "criterion", "method", "zeros"),
     "empirical": _READING,
+    "replay": (*_READING, "position"),
     "joint": ("mark", *_TABLE),
 }
 
@@ -59,13 +62,20 @@ def check_file(inference: Inference, node: ast.Call) -> None:
             )
 
 
+def split_position(node: ast.Call) -> tuple[ast.Call, str]:
+    """Return a call of ``replay`` without its ``position``, and the word that this has."""
+    words = [a for a in node.arguments if a.name and a.name.text == "position"][:1]
+    rest = tuple(a for a in node.arguments if all(a is not x for x in words))
+    return replace(node, arguments=rest), "".join(_read_word(a.value) for a in words)
+
+
+def _read_word(node: ast.Expr) -> str:
+    return node.value if isinstance(node, ast.Text) else node.span.text
+
+
 def file_arguments(node: ast.Call) -> tuple[ast.Text, dict[str, str]]:
     """Return the file name and named options of a checked call such as ``fit(...)``."""
     first, *rest = node.arguments
     assert isinstance(first.value, ast.Text)
-    options = {
-        a.name.text: a.value.value if isinstance(a.value, ast.Text) else a.value.span.text
-        for a in rest
-        if a.name
-    }
+    options = {a.name.text: _read_word(a.value) for a in rest if a.name}
     return first.value, options

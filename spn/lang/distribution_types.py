@@ -1,7 +1,7 @@
 """Type checking of distribution expressions, before any value is known.
 
 Parametric families are driven by :data:`spn.core.distributions.families.FAMILIES`. Only composite
-distributions (mix, shift, scale) and those read from files (fit, empirical) are special cases.
+distributions (mix, shift, scale) and those read from files (fit, empirical, replay) are special cases.
 """
 
 from collections.abc import Sequence
@@ -16,7 +16,7 @@ from spn.lang.scope import Kind, Report, Scope
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import COMBINATORS, quoted
 from spn.lang.syntax.units import suggest_unit
-lazy from spn.lang.distribution_files import check_file, unify_dimensions
+lazy from spn.lang.distribution_files import check_file, split_position, unify_dimensions
 
 DISTRIBUTIONS = (*FAMILIES, *COMBINATORS)
 _USAGE = {
@@ -93,7 +93,9 @@ def check_distribution(
     if name in _USAGE:
         return _check_composite(inference, node, expected)
     if name == "fit" or (
-        name == "empirical" and node.arguments and isinstance(node.arguments[0].value, ast.Text)
+        name in ("empirical", "replay")
+        and node.arguments
+        and isinstance(node.arguments[0].value, ast.Text)
     ):
         return _from_file(inference, node, expected, where)
     family = FAMILIES.get(name)
@@ -107,7 +109,8 @@ def check_distribution(
             help=f"did you mean {near}?" if near else available,
         )
         return None
-    return _family(inference, node, family, expected, rates)
+    listed = split_position(node)[0] if name == "replay" else node
+    return _family(inference, listed, family, expected, rates)
 
 
 _OTHER_NAMES = {f.distribution.__name__.casefold(): f.name for f in FAMILIES.values()} | {

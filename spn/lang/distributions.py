@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Callable, Hashable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Any, Protocol
 
@@ -14,6 +14,7 @@ from spn.core.distributions.family import Argument, Family, Parameter, Shape, ch
 from spn.core.distributions.joint import Column, SharedDraw, columns_of, map_columns
 from spn.core.distributions.joint import joint as joint_distributions
 from spn.core.distributions.normal import TruncatedNormal
+from spn.core.distributions.replay import Replay, require_no_replay
 from spn.core.errors import Diagnostic, Severity, SpnError
 from spn.core.expr.nodes import Exact, Node, Number
 from spn.core.immutable import immutable
@@ -28,7 +29,7 @@ from spn.structural.lint.questions import ask_about_truncation
 lazy from spn.core.distributions import arithmetic
 lazy from spn.core.distributions.capped import cap_distribution
 lazy from spn.core.distributions.phases import Phases, take_part
-lazy from spn.lang.distribution_files import file_arguments
+lazy from spn.lang.distribution_files import file_arguments, split_position
 
 MAX_PARTS = 10_000  # components of a flattened mixture
 MAX_NESTING = 40
@@ -52,8 +53,11 @@ class Resolver(Protocol):
     def fit(self, file: ast.Text, options: Mapping[str, str]) -> Fitted:
         """Fit a distribution to the durations in a file, in seconds."""
 
-    def samples(self, file: ast.Text, options: Mapping[str, str]) -> tuple[Exact, ...]:
-        """Return the durations in a file, in seconds."""
+    def empirical(self, file: ast.Text, options: Mapping[str, str]) -> Distribution:
+        """Return the empirical distribution of the durations in a file."""
+
+    def replay(self, file: ast.Text, options: Mapping[str, str]) -> Distribution:
+        """Return the durations in a file in their order."""
 
     def rows(self, file: ast.Text, options: Mapping[str, str]) -> Mapping[str, tuple[Exact, ...]]:
         """Return each operation's duration in each recorded step, in seconds."""
@@ -276,8 +280,16 @@ class Distributions:
                 raise EvaluationError
             case "fit":
                 return self._fit_file(node)
-            case "empirical" if isinstance(arguments[0].value, ast.Text):
-                return self._load_empirical(node)
+            case "empirical" | "replay" if isinstance(arguments[0].value, ast.Text):
+                read = self.resolver.replay if name == "replay" else self.resolver.empirical
+                return self._try_build(
+                    node, lambda: self._read(node, lambda: read(*file_arguments(node)))
+                )
+            case "replay":
+                listed, position = split_position(node)
+                values = self._of_family(listed, FAMILIES[name], what)
+                assert isinstance(values, Replay)
+                return self._try_build(node, lambda: replace(values, position=position))
         return self._of_family(node, FAMILIES[name], what)
 
     def _scale(self, node: ast.Call, what: str) -> Distribution:
@@ -302,6 +314,7 @@ class Distributions:
             message = f"{what}: a joint or shared draw would lose its correlation here"
             self.report.error("E0416", message, node.span)
             raise EvaluationError
+        self._try_build(node, lambda: require_no_replay(distribution))
         return distribution
 
     def _count(self, node: ast.Expr) -> int:
@@ -366,13 +379,6 @@ class Distributions:
         assert isinstance(file, ast.Text)
         examples = self._read(node, lambda: self.resolver.examples(file))
         return self._try_build(node, lambda: Phases(total=total, examples=examples))
-
-    def _load_empirical(self, node: ast.Call) -> Distribution:
-        file, options = file_arguments(node)
-        numbers = self._read(node, lambda: self.resolver.samples(file, options))
-        return self._try_build(
-            node, lambda: build_distribution(FAMILIES["empirical"], {"values": numbers})
-        )
 
     def _read[T](self, node: ast.Call, read: Callable[[], T]) -> T:
         try:

@@ -11,6 +11,7 @@ from dataclasses import replace
 from spn.core.errors import (
     NO_TIMES,
     OPEN_QUESTION,
+    RECORDED_ORDER,
     Diagnostic,
     OpenQuestionError,
     Severity,
@@ -20,14 +21,15 @@ from spn.core.expr.nodes import Node
 from spn.core.failures import drop_measures
 from spn.core.measure import Delay, Measure, Passage, atoms, follows_gradients, measure_rewards
 from spn.core.model import Model
-from spn.core.net.joint import correlated_rows
 from spn.core.net.model import Net, Timed, change_timed, collect_names, timed_transitions
 from spn.core.net.names import get_array, get_arrays
+from spn.core.net.replays import has_dependent_delays
 from spn.routes.gradients.doubts import find_measure_questions
 from spn.routes.jobs.losses import ask_about_losses, find_loss_questions
 from spn.structural.lint.capacities import ask_about_capacities
 from spn.structural.lint.checks import lint_built_model
 from spn.structural.lint.interruptions import ask_about_clocks
+from spn.structural.lint.recordings import depends_only_on_means
 from spn.structural.lint.servers import find_concurrent
 lazy from spn.routes.influence import InfluenceGraph, measured_elements
 lazy from spn.structural.replicas.tokens import is_large
@@ -101,7 +103,7 @@ def _find_influenced(model: Model) -> dict[str, list[Diagnostic]]:
     if not (model.measures and (questions := _list_open(model))):
         return {}
     # Writing out a large net would delay the question, and a shared draw links distant nodes.
-    if is_large(model.net) or correlated_rows(model.net.unfold()):
+    if is_large(model.net) or has_dependent_delays(model.net.unfold()):
         return dict.fromkeys(model.measure_names, questions)
     net = model.net
     graph = InfluenceGraph(net)
@@ -129,6 +131,8 @@ def _matters(net: Net, question: Diagnostic, measure: Measure) -> bool:
     nets = [_stop_at(net, atom.condition) for atom in found if isinstance(atom, Passage)]
     has_long_run = len(nets) < len(found)
     names = set(question.nodes)
+    if question.code == RECORDED_ORDER and depends_only_on_means(net, found):
+        return False
 
     def is_raised(net: Net) -> bool:
         match question.code:

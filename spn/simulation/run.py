@@ -21,6 +21,7 @@ from spn.core.immutable import immutable, is_unset
 from spn.core.keywords import strict_keywords
 from spn.core.measure import Delay, Quantile, Reward, follows_gradients, list_rewards
 from spn.core.model import Model, check_overrides, get_folded, shadowing_notes, validate_model
+from spn.core.net.replays import list_replays
 from spn.core.note import Note, merge_notes
 from spn.core.provenance import digest, provenance
 from spn.core.result import Result, with_missing
@@ -42,8 +43,10 @@ from spn.simulation.estimators.staleness import StalenessEstimation, find_quanti
 from spn.simulation.estimators.transient import (
     JOBS,
     LONG_RUN,
+    REPETITIONS,
     TIMES,
     MeasureKind,
+    NotPeriodicError,
     check_measures_supported,
     separate_deadlines,
     split_by_kind,
@@ -58,10 +61,12 @@ from spn.structural.lint.checks import lint_built_model
 lazy from spn.simulation.checkpoint import open_checkpoint, read_seed
 lazy from spn.simulation.estimators.delays import TokenDelayEstimation
 lazy from spn.simulation.estimators.horizon_delays import HorizonDelayEstimation
+lazy from spn.simulation.estimators.repetitions import RepeatedRecording, join_repeated
 lazy from spn.simulation.estimators.steady_quantiles import SteadyStateQuantiles
 lazy from spn.simulation.estimators.terminating import PassageEstimation, TransientEstimation
 lazy from spn.simulation.max_plus.estimation import MaxPlusEstimation
 lazy from spn.simulation.max_plus.graph import NoRecursionError
+lazy from spn.simulation.replays import note_replays
 lazy from spn.simulation.replicas import copy_replicas
 lazy from spn.simulation.rounding import add_rounding_error
 lazy from spn.structural.replicas.counts import NotFoldableError
@@ -261,13 +266,15 @@ def _run(
         result = _estimate_folded(model, control, options, execution.until, execution.engine)
         if result is None:
             result = _estimate_each_kind(
-                _prepare(model, options), estimate, make_control, execution
+                _prepare(model, options), estimate, make_control, execution, options
             )
         if store is not None:
             store.remember(result)
     finally:
         if store is not None:
             store.record.write()
+    if list_replays(model.net.compact):
+        result = note_replays(result, model.net.compact)
     if result.provenance:
         result = replace(result, provenance=replace(result.provenance, digest=digest(model)))
     if backend is not None:
@@ -330,13 +337,17 @@ def _estimate_each_kind(
     estimate: Callable[[MeasureKind, Model, Control], Result],
     make_control: Callable[..., Control],
     execution: _Execution,
+    options: SimulationOptions,
 ) -> Result:
     """Share the limits among the kinds of measures, and merge their results and failures."""
     max_seconds = execution.max_seconds
     failures = find_unsupported(model, check_measures_supported)
     if failures and execution.until:
         raise AnalysisError(*dict.fromkeys(failures.values()))
-    parts = list(split_by_kind(drop_measures(model, failures)).items()) or [(LONG_RUN, model)]
+    supported = drop_measures(model, failures)
+    may_repeat = list_replays(model.net) and execution.engine != "python"
+    kinds = join_repeated(supported, options) if may_repeat else split_by_kind(supported)
+    parts = list(kinds.items()) or [(LONG_RUN, model)]
     results: list[Result] = []
     errors: list[Exception] = []  # of the parts that stopped before their first estimate
     started = time.monotonic()
@@ -350,6 +361,8 @@ def _estimate_each_kind(
             control.record.select_part(done)
         try:
             results.append(estimate(kind, part, control))
+        except NotPeriodicError:
+            parts += split_by_kind(part).items()
         except SimulationStoppedError:
             errors.append(no_estimate_error(control))
         except SpnError as error:
@@ -384,6 +397,8 @@ def _estimate(
     engine: EngineChoice,
 ) -> Result:
     """Estimate measures of one kind."""
+    if kind == REPETITIONS:
+        return RepeatedRecording(model, options, control, until).result()
     has_joins = any(count_inputs(t) > 1 for t in model.net.transitions)
     if kind == LONG_RUN and has_joins and _may_use_recursion(options, engine):
         try:

@@ -8,6 +8,7 @@ from spn.core.model import Model
 from spn.core.net.joint import correlated_rows
 from spn.core.net.model import Net, place_index
 from spn.core.net.names import name_alternatives
+from spn.core.net.replays import list_replays
 from spn.structural.replicas.lumping import drop_hidden_order
 from spn.structural.token_identity import (
     find_distinct_tokens,
@@ -24,6 +25,8 @@ def check_independence(model: Model) -> list[Diagnostic]:
     If only one column of a row is used, each sample comes from a new row. The samples are then
     independent, and every method may use the marginal distribution.
     """
+    if list_replays(model.net):
+        return check_correlation(model.net)
     if timer := next(iter(list_essential_timers(model.net)), None):
         names = name_alternatives(timer.places)
         message = (
@@ -48,7 +51,11 @@ def check_independence(model: Model) -> list[Diagnostic]:
 
 
 def check_correlation(net: Net) -> list[Diagnostic]:
-    """Return a diagnostic for transitions that share a draw or a row of a table."""
+    """Return a diagnostic for transitions that replay, or share a draw or a row of a table."""
+    for t, _ in list_replays(net)[:1]:
+        message = f"{t.name} replays recorded values, whose order requires simulation"
+        help = "simulate, or write empirical(…) in place of replay(…) to leave their order out"
+        return [Diagnostic(code=CODE, message=message, span=t.delay_span, help=help)]
     reasons = (
         Diagnostic(
             code=CODE,

@@ -31,6 +31,7 @@ from fractions import Fraction
 from functools import cached_property
 
 from spn.core.distributions.joint import columns_of
+from spn.core.distributions.replay import replays_of
 from spn.core.errors import AnalysisError, make_error, suggest_closest
 from spn.core.expr.nodes import Number
 from spn.core.immutable import immutable
@@ -475,15 +476,13 @@ def _is_preemptible(net: Net, t: Timed) -> bool:
 
 
 def _mean_work(t: Timed) -> float | None:
-    """Return the mean work, or None for a variable scale or a joint distribution.
+    """Return the mean work, or None for a variable scale or dependent draws.
 
-    With joint sampling, whether a clock starts may be correlated with its work.
+    With a joint distribution or a replay, whether a clock starts may be correlated with its work.
     """
-    return (
-        t.distribution.mean() * float(t.scale.value)
-        if isinstance(t.scale, Number) and not columns_of(t.distribution)
-        else None
-    )
+    if not isinstance(t.scale, Number) or columns_of(t.distribution) or replays_of(t.distribution):
+        return None
+    return t.distribution.mean() * float(t.scale.value)
 
 
 def mean_time(t: Timed) -> float | None:

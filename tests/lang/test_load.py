@@ -226,9 +226,9 @@ class FakeFiles:
             warnings=("few durations",),
         )
 
-    def samples(self, file: Text, options: Mapping[str, str]) -> tuple[Exact, ...]:
+    def empirical(self, file: Text, options: Mapping[str, str]) -> Empirical:
         self.calls.append(("samples", file.value, dict(options)))
-        return (Fraction(1), Fraction(2))
+        return Empirical(values=(Fraction(1), Fraction(2)))
 
 
 def _elaborate_text(text: str, files: FakeFiles) -> Model:

@@ -7,10 +7,11 @@ from fractions import Fraction
 from itertools import pairwise
 from typing import NamedTuple
 
-from spn.core.distributions.base import Distribution
+from spn.core.distributions.base import ZERO, Distribution
 from spn.core.distributions.family import cumulative
 from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import Leaf, leaves
+from spn.core.distributions.replay import Replay
 from spn.core.expr.evaluate import UndefinedError, evaluate, fold
 from spn.core.expr.nodes import ONE, Exact, Node, Number, constant, exact, places_of, walk
 from spn.core.graphs import find_components
@@ -112,6 +113,10 @@ def list_rounded(net: Net) -> list[Timed]:
     return list({t.name: t for t in (*varying, *uses)}.values())
 
 
+def _is_discrete(distribution: Distribution) -> bool:
+    return isinstance(distribution, Replay) or distribution.atoms() is not None
+
+
 def _has_variable_timing(t: Timed) -> bool:
     return bool(t.transfer) or not is_positive_constant(t.speed) or _has_variable_scale(t)
 
@@ -137,10 +142,10 @@ def _choose_tolerance(net: Net, ticks: int) -> Tolerance:
             scale = factor * float(leaf.scale)
             shift = factor * float(leaf.shift)
             delay = shift + scale * d.mean()
-            longest = max(longest, delay if t.name in rounded or d.atoms() else 0.0)
+            longest = max(longest, delay if t.name in rounded or _is_discrete(d) else 0.0)
             longest_rounded = max(longest_rounded, delay if t.name in rounded else 0.0)
             if scale and delay:
-                limit = min(limit, delay / 256 if d.atoms() else scale * _find_resolution(d))
+                limit = min(limit, delay / 256 if _is_discrete(d) else scale * _find_resolution(d))
     return Tolerance(TIE_TOLERANCE * longest, limit, 2 * limit >= TIE_TOLERANCE * longest_rounded)
 
 
@@ -244,7 +249,7 @@ class Clockwork:
 
     def can_tie(self, transition: int) -> bool:
         """Return whether some values of a transition's work have a positive probability."""
-        return any(row.leaf.distribution.atoms() for row in self.rows[transition])
+        return any(_is_discrete(row.leaf.distribution) for row in self.rows[transition])
 
 
 def clockwork(net: Net) -> Clockwork:
@@ -300,7 +305,7 @@ def _refine_tick(net: Net, ticks: int) -> int:
         _leaf_denominator(leaf, factor, cache)
         for (_, factor), distribution in members.items()
         for leaf in leaves(distribution)
-        if leaf.distribution.atoms() is not None
+        if _is_discrete(leaf.distribution)
     ]
     for denominator in denominators:
         refined = math.lcm(ticks, denominator or 1)
@@ -334,7 +339,7 @@ def _with_discrete_work(net: Net) -> Iterator[Timed]:
     is_discrete: dict[int, bool] = {}
     for t in timed_transitions(net):
         if (key := id(t.distribution)) not in is_discrete:
-            is_discrete[key] = any(x.distribution.atoms() for x in leaves(t.distribution))
+            is_discrete[key] = any(_is_discrete(x.distribution) for x in leaves(t.distribution))
         if is_discrete[key]:
             yield t
 
@@ -384,7 +389,7 @@ def _denominator(t: Timed, factor: Exact, cache: _DenominatorCache) -> int | Non
     denominators = [
         _leaf_denominator(leaf, factor, cache)
         for leaf in leaves(t.distribution)
-        if leaf.distribution.atoms() is not None
+        if _is_discrete(leaf.distribution)
     ]
     rational = [n for n in denominators if n is not None]
     return math.lcm(*rational) if denominators and len(rational) == len(denominators) else None
@@ -398,11 +403,13 @@ def _leaf_denominator(leaf: Leaf, factor: Exact, cache: _DenominatorCache) -> in
     )
     if key in cache:
         return cache[key]
+    d = leaf.distribution
+    # The values of a replay are too many to list, but two generate their lattice.
+    values = (
+        (ZERO, d.series.resolution) if isinstance(d, Replay) else (x for x, _ in d.atoms() or ())
+    )
     denominator = _common_denominator(
-        [
-            _rational(leaf.shift + leaf.scale * value) * _rational(factor)
-            for value, _ in leaf.distribution.atoms() or ()
-        ]
+        [_rational(leaf.shift + leaf.scale * value) * _rational(factor) for value in values]
     )
     if key is not None:
         cache[key] = denominator
@@ -422,7 +429,7 @@ def _rational(value: Exact) -> Exact:
 def _rows(t: Timed, exact_delays: bool) -> Iterator[LeafRow]:
     alternatives = leaves(t.distribution)
     for leaf, upto in zip(alternatives, cumulative([a.prob for a in alternatives]), strict=True):
-        has_atoms = leaf.distribution.atoms() is not None
+        has_atoms = _is_discrete(leaf.distribution)
         limits = (
             (0.0, math.inf) if has_atoms else _find_limits(leaf, is_size=t.transfer is not None)
         )

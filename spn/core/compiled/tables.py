@@ -7,6 +7,7 @@ from itertools import chain, groupby
 from typing import Any
 
 from spn.core import budget
+from spn.core.arrays import Floats
 from spn.core.compiled.clocks import (
     Clockwork,
     LeafRow,
@@ -26,6 +27,7 @@ from spn.core.compiled.dependency import (
 from spn.core.compiled.program import Programs
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.joint import Column, SharedDraw
+from spn.core.distributions.replay import Replay
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, Exact, Node, constant
 from spn.core.grouping import group_pairs, index_items
@@ -47,6 +49,7 @@ from spn.core.net.model import (
     transition_index,
 )
 from spn.core.net.queues import find_fifo_inputs
+from spn.core.net.replays import Cursor, find_cursors, list_cursors
 from spn.core.net.timers import (
     find_refilled,
     find_timers,
@@ -110,6 +113,7 @@ class Tables:
     ) -> None:
         self.indices: list[int] = []
         self.parameters: list[float] = []
+        self.recorded: list[Floats] = []
         self.instructions: list[Record] = []
         self.conditions: list[Record] = []
         self.changes: list[Record] = []
@@ -130,7 +134,9 @@ class Tables:
         self._links = {link.name: i for i, link in enumerate(net.links)}
         self._capacities = find_capacities(net)
         self._programs = Programs(self._places)
-        self._columns: dict[tuple[str, str], int] = {}
+        # The cursors of replays have the first numbers.
+        self._columns: dict[object, int] = {**index_items(list_cursors(net))}
+        self._offsets: dict[int, int] = {}  # in `recorded`, by the id of an array
         self._samplers: dict[object, tuple[int, Record]] = {}  # by id of a distribution or a column
         self._changes = all_token_changes(net)
         self._conditions = [
@@ -224,7 +230,7 @@ class Tables:
                 keeps_work=keeps_work,
                 can_tie=self._clockwork.can_tie(i),
                 repeats_work=keeps_work and t.memory is Memory.REPEAT,
-                leaves=_append(self.leaves, map(self._leaf, self._clockwork.rows[i])),
+                leaves=_append(self.leaves, (self._leaf(t, x) for x in self._clockwork.rows[i])),
                 factor=self._clockwork.factors[i],
                 latency=latency(t, self._clockwork),
                 speed=self._quantity(t.speed),
@@ -249,7 +255,7 @@ class Tables:
             for (kind, place), parallel in programs.items()
         ]
 
-    def _leaf(self, row: LeafRow) -> Record:
+    def _leaf(self, t: Timed, row: LeafRow) -> Record:
         distribution = row.leaf.distribution
         key: object = id(distribution)
         joint = column = -1
@@ -261,8 +267,13 @@ class Tables:
             column = self._columns.setdefault(
                 (distribution.row, distribution.column), len(self._columns)
             )
+        elif isinstance(distribution, Replay):
+            key = cursor = find_cursors(self._net)[t.name, distribution]
+            column = self._columns[cursor]
         if key not in self._samplers:
-            sampler, values = _encode(distribution)
+            sampler, values = (
+                self._add_cursor(key) if isinstance(key, Cursor) else _encode(distribution)
+            )
             self._samplers[key] = sampler, _append(self.parameters, map(float, values))
         return {
             "sampler": self._samplers[key][0],
@@ -276,6 +287,14 @@ class Tables:
             "most": row.limits[1],
             "cumulative": row.upto,
         }
+
+    def _add_cursor(self, cursor: Cursor) -> tuple[int, Sequence[Exact]]:
+        """Return the sampler of a replay and its parameters."""
+        values = cursor.values
+        if id(values) not in self._offsets:
+            self._offsets[id(values)] = sum(map(len, self.recorded))
+            self.recorded.append(values)
+        return Sampler.REPLAY, (self._offsets[id(values)], len(values), cursor.start, cursor.first)
 
     def _rank(self, indices: Sequence[int]) -> Record:
         """Order transitions by priority, those with queues last, and return that order's span."""

@@ -78,9 +78,12 @@ class Distribution(ABC):
         Name in the model language, such as "gamma".
     sample_size : int
         Number of observations if the distribution was fitted, otherwise 0.
+    lost_order : str
+        What independent draws lose of these observations, or "" if their order hardly matters.
     """
 
     sample_size: int = field(default=0, init=False, compare=False, repr=False)
+    lost_order: str = field(default="", init=False, compare=False, repr=False)
     family: ClassVar[str]
 
     @abstractmethod

@@ -33,6 +33,7 @@ from spn.core.distributions.joint import columns_of
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.distributions.order_statistics import breakpoints, integrate
 from spn.core.distributions.random import Source
+from spn.core.distributions.replay import require_no_replay
 from spn.core.expr.nodes import Exact, exact
 from spn.core.immutable import immutable
 
@@ -130,6 +131,7 @@ def cap_distribution(distribution: Distribution, cap: Exact) -> Distribution:
     )  # Even the least probability of a larger one would change the mean.
     if columns_of(distribution):
         raise ValueError("a joint or shared draw would lose its correlation")
+    require_no_replay(distribution)
     parts = tuple(
         (max(leaf.prob * probability, LEAST_PROBABILITY), part)
         for leaf in leaves(distribution)

@@ -19,6 +19,7 @@ from spn.core.distributions import (
     normal,
     pareto,
     phase_type,
+    replay,
     triangular,
     uniform,
     weibull,
@@ -63,6 +64,7 @@ FAMILIES: dict[str, Family] = {
         triangular,
         beta,
         empirical,
+        replay,
     )
 }
 

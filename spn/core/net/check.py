@@ -10,6 +10,7 @@ from spn.core.expr.nodes import ONE, Exact, Node, Number, places_of
 from spn.core.net.arms import check_arms, name_statements
 from spn.core.net.joint import column_uses
 from spn.core.net.model import INFINITE, Arc, Link, Net, Place, Timed, Transition, timed_transitions
+from spn.core.net.replays import group_by_table, has_same_rows, list_replays
 from spn.core.source import Span
 
 MAX_COUNT = 2**63 - 1
@@ -48,6 +49,7 @@ def check(net: Net) -> list[Diagnostic]:
     for t in net.transitions:
         problems.extend(_check_transition(t, places, links, transitions))
     problems.extend(_check_joint_rows(net))
+    problems.extend(_check_replayed_rows(net))
     return name_statements(problems or list(_check_ranges(net)), net) or check_arms(net)
 
 
@@ -122,6 +124,19 @@ def _check_joint_rows(net: Net) -> Iterator[Diagnostic]:
                 t.delay_span,
                 "use a different row name for each table",
             )
+
+
+def _check_replayed_rows(net: Net) -> Iterator[Diagnostic]:
+    """Check that the replayed columns of a table have their values in the same rows."""
+    for (leader, first), *others in group_by_table(list_replays(net)):
+        for replay, t in {x: t for t, x in others if x != first}.items():
+            if not has_same_rows(first, replay):
+                message = (
+                    f"{t.name} and {leader.name} replay different rows of {first.file} "
+                    f"({len(replay):,} and {len(first):,} values), so the rows cannot stay together"
+                )
+                help = "give both the same `where`, which selects the rows that have both values"
+                yield _error("E0415", message, t.delay_span, help)
 
 
 def _error(code: str, message: str, span: Span | None, help: str = "") -> Diagnostic:

@@ -7,6 +7,7 @@ from spn.core.expr.nodes import ONE, Node, Number, places_of
 from spn.core.graphs import find_components
 from spn.core.net.joint import correlated_rows
 from spn.core.net.model import Immediate, Instance, Net, Transition, cached_by_net
+from spn.core.net.replays import group_by_table, list_replays
 
 Name = tuple[str, str]  # (kind, name), since a place and a transition may share a name
 
@@ -34,8 +35,8 @@ def _edges(net: Net) -> Iterator[tuple[Name, Name]]:
     """Yield pairs of directly connected nodes."""
     for t in net.transitions:
         yield from ((("transition", t.name), other) for other in _neighbours(t))
-    for row in correlated_rows(net):
-        first, *others = row.transitions
+    tables = ([t for t, _ in table] for table in group_by_table(list_replays(net)))
+    for first, *others in (*(row.transitions for row in correlated_rows(net)), *tables):
         yield from ((("transition", first.name), ("transition", t.name)) for t in others)
 
 

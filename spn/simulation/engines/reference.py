@@ -34,6 +34,7 @@ from spn.core.compiled.log import FIRING
 from spn.core.distributions.joint import Column, SharedDraw
 from spn.core.distributions.leaves import draw_leaf
 from spn.core.distributions.random import Random, Source, seeds_of
+from spn.core.distributions.replay import Replay
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import constant
 from spn.core.grouping import group_pairs
@@ -41,6 +42,7 @@ from spn.core.measure import Reward
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Memory, Order, Timed, initial_marking, transition_index
 from spn.core.net.queues import find_fifo_inputs
+from spn.core.net.replays import find_cursors, list_cursors
 from spn.core.net.timers import find_refilled, find_timers, list_handovers, split_resets
 from spn.core.net.zero_time import zero_time_loop
 from spn.simulation.engines.errors import check_token_counts, explain
@@ -101,6 +103,7 @@ class Trajectory:
         self.current: dict[str, CurrentRow] = {
             name: CurrentRow() for name in compiled.clockwork.joint
         }
+        self.replayed = dict.fromkeys(list_cursors(compiled.net), 0)  # the values given so far
         self.random: Source
         self.reseed(rng)
         self.rules = semantics.rules(compiled.net)
@@ -235,6 +238,7 @@ class Trajectory:
             "lines": [line.get_state() for line in self.lines],
             "paces": [{name: getattr(p, name) for name in PROGRESS} for p in self.speed_groups],
             "rows": [(row.level, row.value, list(row.given)) for row in self.current.values()],
+            "replayed": list(self.replayed.values()),
             "meter": self.meter.get_state(),
         }
         return Snapshot(kind(self), self.firings, {}, rest)
@@ -274,6 +278,7 @@ class Trajectory:
             row.level = level
             row.value = value
             row.given = set(used)
+        self.replayed = {x: rest["replayed"][k] for k, x in enumerate(self.replayed)}
         self.meter.set_state(rest["meter"])
 
     def _sources(self) -> list[Source]:
@@ -795,9 +800,14 @@ class Trajectory:
             u = source.random()
             row = next(r for r in rows if u < r.upto)
         leaf = row.leaf
-        if not isinstance(leaf.distribution, Column):
+        if isinstance(leaf.distribution, Replay):
+            cursor = find_cursors(self.compiled.net)[s.transition.name, leaf.distribution]
+            value = cursor.read(self.replayed[cursor])
+            self.replayed[cursor] += 1
+        elif isinstance(leaf.distribution, Column):
+            row, value = self._draw_column(leaf.distribution, row, rows)
+        else:
             return self._to_ticks(s, draw_leaf(leaf, source), row)
-        row, value = self._draw_column(leaf.distribution, row, rows)
         work = float(row.leaf.shift) + float(row.leaf.scale) * value
         return self._to_ticks(s, work, row)
 

@@ -26,6 +26,7 @@ An estimator for each kind of measure, which :mod:`spn.simulation.run` chooses::
     terminating        transient values and first passages
     steady_quantiles   quantiles of a marking expression; ``support`` finds its values
     delays             the times that jobs take between two transitions
+    repetitions        averages and delays of a net that replays a recording
     staleness          quantiles of the staleness of gradients
 
 Sampling::

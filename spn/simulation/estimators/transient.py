@@ -45,10 +45,15 @@ from spn.simulation.remote import Replicator
 from spn.simulation.streams import Simulator
 
 LONG_RUN = "long run"
+REPETITIONS = "repetitions"  # averages and delays over whole repetitions of a recording
 TIMES = "times"
 JOBS = "jobs"  # that start within a horizon
 # LONG_RUN, TIMES, JOBS, a first-passage condition, a quantile without its level, or a token delay.
 MeasureKind = str | Node
+
+
+class NotPeriodicError(Exception):
+    """A few repetitions of a recording do not give the long run, so each kind needs its own runs."""
 
 
 def measure_kinds(body: Node) -> tuple[MeasureKind, ...]:

@@ -13,6 +13,7 @@ from graphlib import CycleError, TopologicalSorter
 import numpy as np
 
 from spn.core.distributions.joint import columns_of
+from spn.core.distributions.replay import replays_of
 from spn.core.expr.nodes import ONE, constant
 from spn.core.graphs import is_strongly_connected
 from spn.core.grouping import index_items
@@ -117,6 +118,8 @@ def _read_transition(transition: Transition) -> Operation:
         factors += [transition.speed, transition.scale]
         if transition.transfer:
             raise NoRecursionError(f"{transition.name} uses a link")
+        if replays_of(transition.distribution):
+            raise NoRecursionError(f"{transition.name} replays recorded values")
         if transition.timer or transition.kept_in:
             raise NoRecursionError(f"the clocks of {transition.name} follow their tokens")
     is_constant = all(x is ONE or constant(x) for x in factors)

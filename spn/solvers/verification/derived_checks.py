@@ -7,8 +7,8 @@ from spn.core import budget
 from spn.core.expr.nodes import Node, Tokens
 from spn.core.expr.symbols import UnsupportedError
 from spn.core.model import Model, Property
-from spn.core.net.joint import correlated_rows
 from spn.core.net.model import Net, disable_transitions, timed_transitions, transition_index
+from spn.core.net.replays import has_dependent_delays
 from spn.core.result import Verdict
 from spn.routes.gradients.flow import trace_gradients
 from spn.routes.gradients.paths import Gradients, Route
@@ -115,7 +115,7 @@ def check_races(search: SearchState, properties: Pending) -> Findings:
     """
     # Starting a clock can draw a new row of a joint distribution. So even a transition that
     # never fires can change the delays of others, and must not be removed.
-    if search.checker is None or correlated_rows(search.net):
+    if search.checker is None or has_dependent_delays(search.net):
         return
     losers = dict(find_losers(search.net, search.checker.graph))
     if not losers:

@@ -20,6 +20,7 @@ from spn.core.distributions.families import (
 )
 from spn.core.distributions.joint import Column, SharedDraw
 from spn.core.distributions.leaves import Leaf, leaves
+from spn.core.distributions.replay import Replay
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import conditional, constant, exact
 from spn.core.net.model import Net, Timed, timed_transitions
@@ -42,7 +43,7 @@ def _extremes(
     """
     parts: list[Distribution] = []
     for leaf in leaves(distribution):
-        if isinstance(leaf.distribution, Column):  # its values depend on other draws
+        if isinstance(leaf.distribution, Column | Replay):  # its values depend on other draws
             return []
         if (atoms := leaf.distribution.atoms()) is not None:
             values = [leaf.shift + leaf.scale * value for value, p in atoms if p > 0]
@@ -195,7 +196,9 @@ def avoid_tiny_draws(net: Net) -> Net:
         for d, is_size in draws
         if (least := least_size if is_size else least_time)
         and d.atoms() is None
-        and all(leaf.scale and not isinstance(leaf.distribution, Column) for leaf in leaves(d))
+        and all(
+            leaf.scale and not isinstance(leaf.distribution, Column | Replay) for leaf in leaves(d)
+        )
     }
     transitions = (
         replace(t, distribution=narrowed[t.distribution, bool(t.transfer)])

@@ -15,8 +15,8 @@ from spn.core import budget
 from spn.core.arrays import Flags
 from spn.core.expr.nodes import ONE
 from spn.core.net.interruptions import find_interruptible
-from spn.core.net.joint import correlated_rows
 from spn.core.net.model import OUTPUT, Net, Timed, timed_transitions
+from spn.core.net.replays import has_dependent_delays
 from spn.statespace.components import strong_components
 from spn.statespace.interruptions import find_shortages
 from spn.statespace.space import Graph
@@ -34,7 +34,7 @@ def preserves_liveness(net: Net, graph: Graph) -> bool:
         t.speed == t.scale == ONE and t.transfer is None and t.distribution.cdf(0.0) == 0
         for t in timed_transitions(net)
     )
-    if not is_plain or correlated_rows(net) or any(t.resets for t in net.transitions):
+    if not is_plain or has_dependent_delays(net) or any(t.resets for t in net.transitions):
         return False
     if list_essential_timers(net):  # An arm can stay enabled while each of its clocks leaves.
         return False

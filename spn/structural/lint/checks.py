@@ -42,6 +42,7 @@ from spn.structural.lint.queues import (
     check_queue_weights,
     check_token_order,
 )
+from spn.structural.lint.recordings import ask_about_order, ask_about_positions
 from spn.structural.lint.servers import (
     ask_about_rates,
     ask_about_resources,
@@ -82,6 +83,8 @@ def _list_diagnostics(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
     yield from ask_about_rates(net)
     yield from ask_about_tests(net)
     yield from ask_about_draws(net)
+    yield from ask_about_order(net)
+    yield from ask_about_positions(net)
     yield from ask_about_twins(net)
     yield from ask_about_confusion(net)
     yield from ask_about_ties(net)

@@ -7,6 +7,7 @@ from fractions import Fraction
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.joint import columns_of
 from spn.core.distributions.leaves import leaves
+from spn.core.distributions.replay import replays_of
 from spn.core.errors import Diagnostic
 from spn.core.expr.nodes import ONE, places_of
 from spn.core.expr.nodes import constant as get_constant
@@ -105,7 +106,7 @@ def ask_about_tie_breakers(net: Net) -> Iterator[Diagnostic]:
         ):
             continue
         has_atoms = any(x.distribution.atoms() for x in leaves(t.distribution))
-        if has_atoms or columns_of(t.distribution):
+        if has_atoms or columns_of(t.distribution) or replays_of(t.distribution):
             continue
         name = get_array(t.name)
         clause = "weight" if t.priority == 1 else "priority"

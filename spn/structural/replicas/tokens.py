@@ -22,6 +22,7 @@ from spn.core.net.interruptions import find_interruptible
 from spn.core.net.joint import correlated_rows
 from spn.core.net.model import INPUT, Memory, Net, Timed, Transition, count_nodes, timed_transitions
 from spn.core.net.queues import has_shared_queue
+from spn.core.net.replays import list_replays
 from spn.structural.marked_graph import precedence_graph
 from spn.structural.replicas.counts import Folder, NotFoldableError, combine
 lazy from spn.structural.replicas.fusion import (
@@ -49,6 +50,8 @@ def reduce_replicas(folded: Model) -> Model | None:
     timed = timed_transitions(folded.net)
     used = list_atoms(folded.measures)
     if not all(isinstance(a, Average | Throughput | Utilisation) for a in used):
+        return None
+    if list_replays(folded.net):  # Each replica has its own position.
         return None
     if not is_large(folded.net) and all(t.distribution.phase_type() for t in timed):
         return None

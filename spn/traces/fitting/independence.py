@@ -6,7 +6,7 @@ only how much a sample says about its mean.
 """
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 import numpy as np
 lazy from scipy.special import bdtrc, chdtrc
@@ -15,6 +15,7 @@ from spn.core.arrays import Floats, Ints
 from spn.core.expr.dimensions import TIME
 from spn.core.formatting import common_unit, number
 from spn.core.immutable import immutable
+from spn.traces.records import CHANGING_RATE, QUIET_DAYS
 
 LAGS = 10
 MIN_SAMPLE_SIZE = 20
@@ -70,6 +71,16 @@ def judge_order(values: Sequence[float] | Floats, *, are_gaps: bool) -> OrderEff
         cap = np.quantile(x[:: len(x) // 10_000 + 1], 0.95)
         found = list(_compare_windows(np.minimum(x, cap, out=scratch)))
     return _describe_order(x, *max(found)[1:], are_gaps) if found else None
+
+
+def describe_lost_order(effect: OrderEffect | None, warnings: Iterable[str]) -> str:
+    """Return why a model must be asked about independent draws, or "" if there is no reason."""
+    return effect.sentence if effect else next(filter(is_about_order, warnings), "").split(";")[0]
+
+
+def is_about_order(warning: str) -> bool:
+    """Return whether a reader's warning says that the arrival rate changes."""
+    return CHANGING_RATE in warning or QUIET_DAYS in warning
 
 
 def _is_sorted(x: Floats) -> bool:

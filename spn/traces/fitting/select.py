@@ -52,7 +52,7 @@ from spn.traces.fitting.goodness_of_fit import (
     spread_ties,
     steps_of,
 )
-from spn.traces.fitting.independence import independence, judge_order
+from spn.traces.fitting.independence import describe_lost_order, independence, judge_order
 from spn.traces.fitting.inputs import Selection, select_durations
 from spn.traces.fitting.maxima import find_mismatch, match_mean
 from spn.traces.fitting.method_of_moments import by_moments
@@ -254,7 +254,8 @@ def _fit_selected(selected: Selection, censored: Censoring, zeros: str, options:
             f"assumed; it affects the mean, and supports only as many workers as {size} durations would"
         )
         result = replace(result, warnings=(*result.warnings, warning))
-    assign(result.distribution, sample_size=size)
+    lost_order = describe_lost_order(result.order_effect, result.warnings)
+    assign(result.distribution, sample_size=size, lost_order=lost_order)
     return result
 
 

@@ -47,6 +47,7 @@ from spn.core.net.model import (
     transition_index,
 )
 from spn.core.net.names import get_array
+from spn.core.net.replays import list_replays
 from spn.core.net.timers import find_timers
 from spn.simulation.engines.direct import find_clock_rate
 from spn.simulation.estimators.controls.bottlenecks import find_bottlenecks
@@ -198,7 +199,8 @@ def _select_distinct(sources: Mapping[int, Source]) -> dict[int, Source]:
 def _list_timed_sources(compiled: CompiledNet) -> Iterator[tuple[int, Source]]:
     """Yield the transitions with random delays of finite variance, without their totals."""
     net = compiled.net
-    correlated = {t.name for t, _ in column_uses(net)}  # Their draws may be known beforehand.
+    # Their draws may be known beforehand.
+    correlated = {t.name for t, _ in (*column_uses(net), *list_replays(net))}
     # The clocks of a timer run in one arm at a time, and those of a group at a varying speed.
     irregular = {t.name for timer in find_timers(net) for t in timer.arms.values()}
     irregular.update(net.transitions[i].name for group in compiled.groups for i in group.members)

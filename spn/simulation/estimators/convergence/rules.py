@@ -8,19 +8,31 @@ Throughout, `counters` has one row per :class:`~spn.simulation.engines.protocol.
 column per transition.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 import numpy as np
 
 from spn.core.arrays import Floats
+from spn.core.grouping import group_pairs
+from spn.core.net.model import transition_index
+from spn.core.net.replays import find_cursors
 from spn.core.note import NoteKind
 from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.drift import check_drift
 from spn.simulation.estimators.convergence.events import EventCheck, check_replicated_events
-from spn.simulation.estimators.convergence.facts import MIN_FIRINGS, NetFacts, Problem, Severity
+from spn.simulation.estimators.convergence.facts import (
+    MIN_FIRINGS,
+    RUN_LONGER,
+    NetFacts,
+    Problem,
+    Severity,
+)
 from spn.simulation.estimators.convergence.start import check_diffusion, check_renewals
 from spn.simulation.estimators.convergence.tails import check_moments, check_tails
+
+# With fewer repetitions of a recording, an unfinished one can bias a mean beyond its interval.
+MIN_REPETITIONS = 4
 
 
 def check_long_runs(facts: NetFacts, runs: Sequence[Activity]) -> list[Problem]:
@@ -59,7 +71,26 @@ def _check_rare_draws(
         *check_moments(facts, counters, running),
         *EventCheck(facts, runs, counters, duration, min_firings).find_problems(),
         *check_tails(facts, counters, duration),
+        *_check_recordings(facts, runs),
     ]
+
+
+def _check_recordings(facts: NetFacts, runs: Sequence[Activity]) -> Iterator[Problem]:
+    """Report runs that have seen only a part of a recording, which is the same part in all of them."""
+    index = transition_index(facts.net)
+    starts = np.min([run.counters[Counter.STARTS] for run in runs], axis=0)
+    users = group_pairs(
+        (cursor, index[name]) for (name, _), cursor in find_cursors(facts.net).items()
+    )
+    for cursor, own in users.items():
+        repetitions = starts[own].sum() / len(cursor.values)
+        if 0 < repetitions < MIN_REPETITIONS:
+            message = f"the run is too short for the recording that {facts.family_name(own[0])} replays; {RUN_LONGER}"
+            affected = facts.affected_by_group(own[0])
+            yield Problem(
+                Severity.UNSAMPLED, message, affected, growth=MIN_REPETITIONS / repetitions
+            )
+            return
 
 
 def check_replications(

@@ -1,0 +1,405 @@
+"""Long-run results of a net that replays a recording, from whole repetitions of it.
+
+If nothing is random and the state comes back after some repetitions, the run is periodic, and one
+period gives the exact result. Each repetition of a long recording also serves as one batch for a
+confidence interval. In all other cases the usual estimators take over. They have the checks for
+rare events and slow changes, but need dozens of repetitions.
+"""
+
+import itertools
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from functools import partial
+
+import numpy as np
+
+from spn.core.arrays import Floats
+from spn.core.compiled.dependency import reads
+from spn.core.distributions.deterministic import Deterministic
+from spn.core.distributions.leaves import leaves
+from spn.core.distributions.replay import Replay
+from spn.core.expr.nodes import ONE
+from spn.core.expr.symbols import UnsupportedError
+from spn.core.immutable import immutable
+from spn.core.measure import Delay, FiringRate, follows_gradients
+from spn.core.model import Model
+from spn.core.net.components import list_expressions
+from spn.core.net.model import ArcKind, Net, Timed, index_timed_transitions
+from spn.core.net.replays import list_cursors, list_replays
+from spn.core.note import Note, NoteKind, note_undefined
+from spn.core.provenance import provenance
+from spn.core.result import Estimate, Result
+from spn.routes.influence import measured_elements
+from spn.routes.jobs.delays import label_mean_delays, note_exits
+from spn.routes.jobs.route import find_job_route
+from spn.routes.open_questions import require_given
+from spn.simulation.control import Control, SimulationStoppedError
+from spn.simulation.engines.compiled import LOGGED_FIRINGS, CompiledTrajectory
+from spn.simulation.engines.jobs import JobTracker, take_records
+from spn.simulation.engines.protocol import Counter, StopReason
+from spn.simulation.estimators.assessment import Assessment
+from spn.simulation.estimators.base import StoppingRule
+from spn.simulation.estimators.convergence.facts import MIN_FIRINGS
+from spn.simulation.estimators.convergence.tails import find_unseen_share
+from spn.simulation.estimators.delay_quantiles import (
+    empirical_quantile,
+    estimate_quantile,
+    list_quantiles,
+    total_delays,
+)
+from spn.simulation.estimators.estimands import PRECISION, Estimands
+from spn.simulation.estimators.quantiles import evaluate_at_quantile
+from spn.simulation.estimators.report import record_options
+from spn.simulation.estimators.samples import Sample
+from spn.simulation.estimators.transient import (
+    LONG_RUN,
+    REPETITIONS,
+    MeasureKind,
+    NotPeriodicError,
+    split_by_kind,
+)
+from spn.simulation.options import SimulationOptions
+from spn.simulation.streams import Simulator, generator
+from spn.statespace.growth import find_limit, note_growth
+from spn.structural.replicas.fusion import is_persistent
+
+# These values are judgements. For fewer rows, the usual estimators take less than a second.
+MIN_LONG_ROWS = 20_000
+# The warm-up only has to fill the queues. The comparison of states shows whether it has.
+WARM_UP_SHARE = 1 / 16
+MIN_WARM_UP_ROWS = 4096
+MIN_BATCHES = 4  # repetitions of a long recording; a short one needs their square
+MAX_PERIOD = 32  # repetitions; by then, the batches of a long recording must also be usable
+GROWTH = 1.2  # of the number of batches between two judgements
+MAX_FIRINGS_PER_ROW = 1000  # With more, the recording hardly determines the course of a run.
+MAX_KEPT = 2**23  # delays from which a quantile is estimated, in 64 MiB
+# A queue grows without bound if it gains this many standard deviations of a random walk, twice.
+MIN_GROWTH = 4.0
+STATE_TOLERANCE = 1e-9  # relative; delays at a varying speed are rounded
+
+
+def has_random_delays(net: Net) -> bool:
+    """Return whether any delay is neither constant nor replayed."""
+    return any(map(_is_random, index_timed_transitions(net).values()))
+
+
+def _is_random(t: Timed) -> bool:
+    first, *others = leaves(t.distribution)
+    return bool(others) or not isinstance(first.distribution, Deterministic | Replay)
+
+
+def join_repeated(model: Model, options: SimulationOptions) -> dict[MeasureKind, Model]:
+    """Split a model by kind, but with one part for all that whole repetitions can estimate."""
+    parts = split_by_kind(model)
+    kinds = [
+        kind
+        for kind, part in parts.items()
+        if (kind == LONG_RUN and not any(map(follows_gradients, part.measures)))
+        or (isinstance(kind, Delay) and not kind.is_longest)
+    ]
+    own_plan = options.horizon, options.replications, options.warmup
+    if not kinds or any(x is not None for x in own_plan):
+        return parts
+    is_long = any(len(x) >= MIN_LONG_ROWS for _, x in list_replays(model.net))
+    if has_random_delays(model.net) and not (is_long and is_persistent(model.net)):
+        return parts
+    joined = replace(model, measures=tuple(m for kind in kinds for m in parts[kind].measures))
+    return {REPETITIONS: joined} | {k: part for k, part in parts.items() if k not in kinds}
+
+
+@immutable(kw_only=True)
+class _Repetition:
+    """What a run has observed in one repetition, and its state at the end.
+
+    `rows` and `delays` have an entry for each part of the measures. `clocks` lists the remaining
+    ticks of each timed transition.
+    """
+
+    rows: list[Floats]
+    delays: list[Floats]
+    counters: Floats
+    marking: Floats
+    positions: list[int]
+    clocks: list[list[float]]
+
+    def ends_as(self, other: _Repetition) -> bool:
+        """Return whether both have the same final state."""
+        return (
+            np.array_equal(self.marking, other.marking)
+            and self.positions == other.positions
+            and all(map(_is_close, self.clocks, other.clocks, strict=True))
+        )
+
+
+def _is_close(first: Sequence[float] | Floats, second: Sequence[float] | Floats) -> bool:
+    return len(first) == len(second) and np.allclose(first, second, STATE_TOLERANCE, 0.0)
+
+
+class _Part:
+    """The averages over time, or the measures of one delay."""
+
+    def __init__(self, model: Model, options: SimulationOptions) -> None:
+        self.model = model
+        self.estimands = Estimands(model, options.precision, (), has_magnitudes=False)
+        self.delays = [x for x in self.estimands.rewards if isinstance(x, Delay)]
+        self.has_quantile = any(x.quantile is not None for x in self.delays)
+
+
+class RepeatedRecording:
+    """Estimates long-run averages and delays in one run. Call :meth:`result` once."""
+
+    def __init__(
+        self, model: Model, options: SimulationOptions, control: Control, until: StoppingRule | None
+    ) -> None:
+        self.model = model
+        self.options = options
+        self.control = control
+        self.until = until
+        net = model.net
+        self.parts = [_Part(part, options) for part in split_by_kind(model).values()]
+        rewards = [x for part in self.parts if not part.delays for x in part.estimands.rewards]
+        self.simulator = Simulator(net, rewards, options.seed, control)
+        routes = {x: find_job_route(net, x.delays[0]) for x in self.parts if x.delays}
+        if routes:
+            self.simulator.follow_jobs(routes.values())
+        engine = self.simulator.trajectory(0)
+        assert isinstance(engine, CompiledTrajectory)
+        self.engine = engine
+        self.rng = generator(options.seed, 1)
+        self.trackers = {
+            x: JobTracker(
+                route, self.simulator.compiled, engine, self.rng, x.delays[0].counts_losses
+            )
+            for x, route in routes.items()
+        }
+        self.lengths = [len(x.values) for x in list_cursors(net)]
+        self.leader = int(np.argmax(self.lengths))
+        self.is_long = max(self.lengths) >= MIN_LONG_ROWS
+        # A place that only counts firings grows for ever, and is no part of the state.
+        used = {a.place for t in net.transitions for a in t.arcs if a.kind is not ArcKind.OUTPUT}
+        used |= reads(*(x for t in net.transitions for x in list_expressions(t)))
+        used |= {name for _, name in measured_elements(rewards, net)}
+        self.places = [i for i, p in enumerate(net.places) if p.name in used or p.capacity]
+        self.done: list[_Repetition] = []  # The first is the warm-up.
+        self.latest: Result | None = None  # from batches
+
+    def result(self) -> Result:
+        """Return the estimates, or raise NotPeriodicError if the usual estimators are needed."""
+        rows = self.lengths[self.leader]
+        start = max(MIN_WARM_UP_ROWS, round(WARM_UP_SHARE * rows))
+        planned = 2  # the repetitions after which the batches are next judged
+        try:
+            for k in itertools.count():
+                self.done.append(self._advance(start + k * rows))
+                if k <= MAX_PERIOD and (period := self._find_period()):
+                    return self._report(self._compute_exactly(period), len(period))
+                if k >= planned:
+                    planned = math.ceil(GROWTH * k)
+                    if self._judge_batches():
+                        break
+                if k >= MAX_PERIOD and self.latest is None:
+                    raise NotPeriodicError
+        except UnsupportedError:  # The usual estimator of delays explains it.
+            raise NotPeriodicError from None
+        except SimulationStoppedError:
+            if self.latest is None:
+                raise
+            stop = Note(self.control.exhausted() or "stopped", NoteKind.SHORT_RUN)
+            return replace(self.latest, converged=False).with_notes(stop)
+        assert self.latest is not None
+        return self.latest
+
+    def _advance(self, row: int) -> _Repetition:
+        """Run until the leading cursor reaches a row, or raise NotPeriodicError if it may never."""
+        engine = self.engine
+        time, totals, counters = engine.time, engine.totals(), engine.counters()
+        found: dict[_Part, list[Floats]] = {part: [np.zeros(0)] for part in self.parts}
+        while (given := engine.kernel.count_replayed(self.leader)) < row:
+            # Most firings take at most one row, so the last steps are single firings.
+            firings = min(LOGGED_FIRINGS, row - given)
+            is_absorbed = self.simulator.run(engine, firings, math.inf) is StopReason.STILL
+            if is_absorbed or engine.firings > MAX_FIRINGS_PER_ROW * (given + MAX_FIRINGS_PER_ROW):
+                raise NotPeriodicError
+            records = take_records(engine) if self.trackers else (b"", b"")
+            for part, tracker in self.trackers.items():
+                found[part].append(tracker.follow(*records))
+        for part, tracker in self.trackers.items():
+            require_given(self.model.net, part.delays, tracker.count_jobs()[1])
+        delays = [np.concatenate(x) for x in found.values()]
+        rows = [
+            np.array([len(times), *total_delays(part.delays, times)])
+            if part.delays
+            else np.array([engine.time - time, *(engine.totals() - totals)])
+            for part, times in zip(self.parts, delays, strict=True)
+        ]
+        if self.done and not all(x[0] for x in rows):  # No time has passed, or no job has ended.
+            raise NotPeriodicError
+        timed = index_timed_transitions(self.model.net)
+        return _Repetition(
+            rows=rows,
+            delays=[
+                x if part.has_quantile else x[:0].copy()
+                for part, x in zip(self.parts, delays, strict=True)
+            ],
+            counters=engine.counters() - counters,
+            marking=np.array(engine.marking, dtype=np.float64)[self.places],
+            positions=[engine.kernel.count_replayed(i) % n for i, n in enumerate(self.lengths)],
+            clocks=[sorted(engine.kernel.list_remaining(i)) for i in timed],
+        )
+
+    # --- periodic runs ----------------------------------------------------------------------------
+
+    def _find_period(self) -> list[_Repetition]:
+        """Return the repetitions that recur for ever, if there are any."""
+        *earlier, last = self.done
+        if has_random_delays(self.model.net) or self.engine.counters()[Counter.OFFERS].any():
+            return []
+        ends = [k for k, x in enumerate(earlier) if x.ends_as(last)]
+        if not ends:
+            return []
+        period = self.done[ends[-1] + 1 :]
+        if self.engine.drew and self._may_depend_on_ties():
+            needed = MIN_BATCHES if self.is_long else MIN_BATCHES**2
+            seen = self.done[1:][-max(needed, 2 * len(period)) :]
+            pairs = zip(seen, seen[len(period) :], strict=False)
+            are_equal = all(all(map(_is_close, a.rows, b.rows, strict=True)) for a, b in pairs)
+            if len(seen) < max(needed, 2 * len(period)) or not are_equal:
+                return []
+        return period
+
+    def _may_depend_on_ties(self) -> bool:
+        """Return whether the random order of simultaneous firings can change a measure."""
+        net = self.model.net
+        timed = index_timed_transitions(net).values()
+        return (
+            not is_persistent(net)
+            or any(reads(t.scale) for t in timed)
+            or len(self.lengths) < len(list_replays(net))
+            or any(isinstance(x, FiringRate) and x.value != ONE for x in self.simulator.rewards)
+        )
+
+    def _compute_exactly(self, period: Sequence[_Repetition]) -> dict[str, Estimate]:
+        values: dict[str, float] = {}
+        for k, part in enumerate(self.parts):
+            row = np.sum([x.rows[k] for x in period], axis=0)
+            values |= {name: f(row[1:] / row[0]) for name, f in part.estimands.functions.items()}
+            if quantiles := list(list_quantiles(part.model.measures)):
+                ordered = np.sort(np.concatenate([x.delays[k] for x in period]))
+                for m, _, level in quantiles:
+                    values[m.name] = evaluate_at_quantile(m, empirical_quantile(ordered, level))
+        return {
+            m.name: Estimate(value=values[m.name], unit=m.unit, unit_factor=float(m.unit_factor))
+            for m in self.model.measures
+        }
+
+    # --- repetitions as batches -------------------------------------------------------------------
+
+    def _judge_batches(self) -> bool:
+        """Set ``latest`` if the intervals can be trusted, and return whether they suffice."""
+        self.latest = None
+        growing = self._list_growing()
+        if not (self.is_long or growing):
+            return False
+        limits = {m.name: find_limit(m.body, self.model.net, growing) for m in self.model.measures}
+        decided = {name for name, limit in limits.items() if growing and limit is not None}
+        # An overload keeps its servers busy only after the first repetition.
+        batches = self.done[2 if growing else 1 :]
+        if len(batches) < MIN_BATCHES and len(decided) < len(limits):
+            return False
+        if not self._is_representative(batches, growing):
+            return False
+        assessment = self._assess(batches, decided)
+        estimates = assessment.estimates()
+        for name in decided:  # The caller puts in their limits.
+            estimates[name] = replace(estimates[name], is_provisional=True)
+        self.latest = self._report(estimates, len(batches), growing)
+        if self.until is not None and not growing:
+            return self.until(estimates)
+        return all(assessment.excess(x) <= 1 for x in assessment.relevant().keys() - decided)
+
+    def _list_growing(self) -> list[str]:
+        """Name the places that gain as many tokens in every repetition."""
+        net = self.model.net
+        before, last = np.diff([x.marking for x in self.done[-3:]], axis=0)
+        noise = math.sqrt(max(self.lengths)) if has_random_delays(net) else 0.0
+        grows = (np.minimum(before, last) > MIN_GROWTH * noise) & (last >= before / 2)
+        # Long delays with a clock for each token fill a place only until the first of them end.
+        clocks = [sum(map(len, x.clocks)) for x in self.done[-2:]]
+        if not is_persistent(net) or clocks[1] - clocks[0] >= last[grows].min(initial=math.inf) / 2:
+            return []
+        return [net.places[self.places[i]].name for i in np.flatnonzero(grows)]
+
+    def _is_representative(self, batches: Sequence[_Repetition], growing: Sequence[str]) -> bool:
+        """Return whether no place drifts, and the run has seen the rare events and long delays."""
+        net = self.model.net
+        changes = np.diff([x.marking for x in self.done], axis=0)
+        drifting = np.flatnonzero((changes > 0).all(axis=0) | (changes < 0).all(axis=0))
+        if any(net.places[self.places[i]].name not in growing for i in drifting):
+            return False
+        counters = np.sum([x.counters for x in batches], axis=0)
+        precision = self.options.precision or PRECISION
+        return counters[Counter.FIRINGS].min() >= MIN_FIRINGS and all(
+            find_unseen_share(t.distribution, counters[Counter.STARTS, i], 2) < precision
+            for i, t in index_timed_transitions(net).items()
+            if _is_random(t)
+        )
+
+    def _assess(self, batches: Sequence[_Repetition], decided: set[str]) -> Assessment:
+        has_rule = self.until is not None
+        assessment = Assessment(self.model.measures, self.options, has_own_rule=has_rule)
+        assessment.effort = self.control.firings
+        for k, part in enumerate(self.parts):
+            sample = Sample(rows=np.array([x.rows[k] for x in batches]), streams=1, replications=1)
+            for name in part.estimands.functions:
+                interval = part.estimands.compute_interval(sample, name, self.options.confidence)
+                assessment.intervals[name] = interval
+            for m, _, level in list_quantiles(part.model.measures):
+                if m.name not in decided:
+                    pooled = [[self._thin(x, k, len(batches)) for x in batches]]
+                    assessment.set_quantile(m.name, partial(estimate_quantile, pooled, m, level))
+        return assessment
+
+    def _thin(self, repetition: _Repetition, part: int, n_batches: int) -> Floats:
+        """Bound the memory by a random subset of some delays, once no period is sought any more."""
+        times = repetition.delays[part]
+        if len(times) > MAX_KEPT // n_batches:
+            times = self.rng.choice(times, MAX_KEPT // n_batches, replace=False)
+        if len(self.done) > MAX_PERIOD:
+            repetition.delays[part] = times
+        return times
+
+    # --- result -----------------------------------------------------------------------------------
+
+    def _report(
+        self, estimates: dict[str, Estimate], batches: int, growing: Sequence[str] = ()
+    ) -> Result:
+        result = Result(
+            method="simulate",
+            reason="long-run values, from whole repetitions of the recording",
+            measures={name: estimates[name] for name in self.model.measure_names},
+            converged=not growing,
+            details={
+                "simulated_time": self.engine.time,
+                "firings": self.control.firings,
+                "replications": 1,
+                "batches": batches,
+                "method": self.simulator.method,
+                "interrupted": False,
+            },
+            notes=tuple(self._list_notes(estimates, growing)),
+            seconds=self.control.seconds(),
+            provenance=provenance(self.model, record_options(self.options), self.options.seed),
+        )
+        return label_mean_delays(result, self.model)
+
+    def _list_notes(self, estimates: dict[str, Estimate], growing: Sequence[str]) -> Iterator[Note]:
+        net = self.model.net
+        if growing:
+            yield note_growth(net, growing, (x for x, e in estimates.items() if e.is_provisional))
+        if undefined := [name for name, e in estimates.items() if math.isnan(e.value)]:
+            yield note_undefined(undefined)
+        for part, tracker in self.trackers.items():
+            yield from note_exits(
+                net, part.delays[0], part.model.measure_names, *tracker.count_jobs()
+            )

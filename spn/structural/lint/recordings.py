@@ -1,0 +1,105 @@
+"""The questions about recorded values: whether their order counts, and who gets which row."""
+
+from collections.abc import Iterator
+
+from spn.core.distributions.base import Distribution
+from spn.core.errors import RECORDED_ORDER, Diagnostic
+from spn.core.expr.nodes import ONE, Node
+from spn.core.grouping import group_pairs
+from spn.core.measure import Average, Throughput, Utilisation
+from spn.core.net.model import INPUT, OUTPUT, Net, Timed, find_arc_places, timed_transitions
+from spn.core.net.names import get_array, list_indices, name_arrays
+from spn.core.net.replays import group_by_table, list_replays
+from spn.structural.lint.questions import accept, ask
+lazy from spn.structural.replicas.fusion import is_persistent
+
+
+def ask_about_order(net: Net) -> Iterator[Diagnostic]:
+    """Ask about independent draws from data whose order matters."""
+    found: dict[int, str] = {}  # Replicas share their distribution.
+    for t in timed_transitions(net):
+        if id(t.distribution) not in found:
+            found[id(t.distribution)] = _find_lost_order(t.distribution)
+        if not (effect := found[id(t.distribution)]):
+            continue
+        answers = [
+            (
+                "write `replay` in place of `fit` or `empirical`, with the same file",
+                "the values should come in their recorded order",
+            ),
+            (accept(RECORDED_ORDER, t), "independent draws are meant"),
+        ]
+        if not find_arc_places(t, INPUT):
+            schedule = "use the schedule that `spn fit` prints, or select one period with `where`"
+            answers.insert(
+                1, (schedule, "the arrivals are random, at a rate that changes over the day")
+            )
+        message = f"{get_array(t.name)} draws recorded values independently, but their order matters: {effect}"
+        yield ask(RECORDED_ORDER, message, t.delay_span, [t.name], *answers)
+
+
+def _find_lost_order(distribution: Distribution) -> str:
+    """Return what a distribution, or any from which it is built, has lost of its data."""
+    parts = [d for _, _, _, d in distribution.components() or ()]
+    parts += [d for _, d in getattr(distribution, "terms", ())]
+    parts += [d for x in ("whole", "marginal", "total") if (d := getattr(distribution, x, None))]
+    own: str = getattr(distribution, "lost_order", "")  # Only classes with slots get the default.
+    return own or next(filter(None, map(_find_lost_order, parts)), "")
+
+
+def depends_only_on_means(net: Net, terms: tuple[Node, ...]) -> bool:
+    """Return whether some long-run terms are the same for every order of the delays.
+
+    That holds for the rates of an open net that loses nothing, and for all averages if one token
+    passes through delays that never compete.
+    """
+    if not all(isinstance(x, Average | Throughput | Utilisation) for x in terms):
+        return False
+    if not is_persistent(net) or any(
+        t.speed != ONE or t.scale != ONE for t in timed_transitions(net)
+    ):
+        return False
+    sides = [
+        [[a.multiplicity for a in t.arcs if a.kind is x] for x in (INPUT, OUTPUT)]
+        for t in net.transitions
+    ]
+    if sum(p.initial for p in net.places) == 1 and all(x == [[ONE], [ONE]] for x in sides):
+        return True
+    return any(not inputs for inputs, _ in sides) and not any(isinstance(x, Average) for x in terms)
+
+
+def ask_about_positions(net: Net) -> Iterator[Diagnostic]:
+    """Ask how a replayed column is divided, unless all its users are equal workers."""
+    for table in group_by_table(list_replays(net)):
+        statements = group_pairs(((_name_statement(t), x), t) for t, x in table)
+        shapes = {
+            (len(copies), len(list_indices(copies[0].name))) for copies in statements.values()
+        }
+        for replay, users in group_pairs((x, t) for t, x in table if not x.position).items():
+            is_one_statement = len(set(map(_name_statement, users))) == 1
+            if is_one_statement and (len(shapes) == 1 or not list_indices(users[0].name)):
+                continue
+            who = name_arrays(t.name for t in users)
+            subject = f"the copies of {who}" if is_one_statement else who
+            yield ask(
+                "W0405",
+                f"{subject} replay the same values of {replay.file or 'a list'}: which rows does each get?",
+                users[0].delay_span,
+                [t.name for t in users],
+                (
+                    "write `position = shared` in the replay",
+                    "they are alternatives, and take the next row in turn",
+                ),
+                (
+                    "write `position = own` in the replay",
+                    "every job passes all of them, and each reads every row",
+                ),
+                (
+                    "write `position = spread` in the replay",
+                    "they are separate workers, which start at different rows",
+                ),
+            )
+
+
+def _name_statement(t: Timed) -> str:
+    return get_array(t.timer or t.name)
