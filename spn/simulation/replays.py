@@ -27,7 +27,7 @@ def note_replays(result: Result, net: Net) -> Result:
     if has_random_delays(net) or any(e.error for e in measures.values() if not e.is_provisional):
         message = f"the intervals take {recording} as given, and do not cover other recordings"
     else:
-        message = f"nothing is random: this is the result of {recording}, and another recording gives another"
+        message = f"nothing is random, so this is the result of {recording} alone"
     notes = Note(message, NoteKind.REPLAY), *_note_slipping_rows(net, uses)
     return replace(result, measures=measures).with_notes(*notes)
 

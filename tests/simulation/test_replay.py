@@ -260,7 +260,10 @@ def test_builder_takes_files_and_frames(tmp_path):
         net.timed(
             "serve", distribution=spn.replay(data, column="service_ms"), inputs="queue", servers=1
         )
-        model = pickle.loads(pickle.dumps(net.model(queue=spn.Average(spn.tokens("queue")))))
+        measure = spn.Measure(name="queue", body=spn.Average(spn.tokens("queue")))
+        model = pickle.loads(
+            pickle.dumps(spn.Model(name="queue", net=net.build(), measures=(measure,)))
+        )
         assert spn.solve(model)["queue"] == pytest.approx((waits + services).sum() / period)
 
 
