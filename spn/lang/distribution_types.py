@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 from spn.core.distributions.families import FAMILIES, Exponential
 from spn.core.distributions.family import Family, Form, Parameter, Role, Shape
+from spn.core.distributions.percentiles import USUAL, find_level, is_statistic
 from spn.core.errors import closest_match, suggest_closest
 from spn.core.expr.dimensions import DATA, NUMBER, TIME, Dimension
 from spn.lang import joint
@@ -258,7 +259,7 @@ def bind_arguments(
 
 
 def _form(family: Family, positional: int, named: frozenset[str]) -> Form | None:
-    for form in family.forms:
+    for form in family.list_forms(named):
         by_position = [p.name for p in form.parameters if p.positional and p.name not in named]
         if positional <= len(by_position) and form.takes(
             named | frozenset(by_position[:positional])
@@ -275,11 +276,16 @@ def _report_no_form(
     report: Report,
 ) -> None:
     available = {p.name for form in family.forms for p in form.parameters}
+    if family.shapes:
+        available |= {*USUAL, *filter(is_statistic, named)}
     for name, a in named.items():
         if name not in available:
-            help = (
-                suggest_closest(name, available - named.keys()) or f"it takes {family.signatures()}"
-            )
+            # A statistic with a similar name would be another number.
+            similar = {other for other in available - named.keys() if not other[-1].isdigit()}
+            help = suggest_closest(name, similar) or f"it takes {family.signatures()}"
+            if find_level(name):
+                others = ", ".join(f.name for f in FAMILIES.values() if f.shapes)
+                help = f"it takes {family.signatures()}; percentiles are for {others}"
             report.error(
                 "E0207",
                 f"{family.name}(…) has no parameter {quoted(name)}",
@@ -311,6 +317,8 @@ def _report_no_form(
         if missing
         else "does not accept this combination of parameters"
     )
+    if family.shapes and named and not (one or positional) and all(map(is_statistic, named)):
+        what = f"takes two statistics, not {len(named)}"
     report.error(
         "E0207", f"{family.name}(…) {what}", node.span, help=f"it takes {family.signatures()}"
     )

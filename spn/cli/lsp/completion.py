@@ -13,6 +13,7 @@ from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import AFTER_ARCS, FATES, RESERVED, quote_identifier
 from spn.lang.syntax.scan import Tok, begins_statement, depth_after, tokens
 lazy from spn.core.distributions.families import FAMILIES
+lazy from spn.core.distributions.percentiles import USUAL
 
 TRANSITIONS = ("timed", "immediate", "join")
 
@@ -233,8 +234,10 @@ def _inside_call(cursor: _Cursor, function: str) -> list[Proposal] | None:
 
 
 def _parameters_of(distribution: str) -> list[Proposal]:
-    forms = FAMILIES[distribution].forms if distribution in FAMILIES else ()
-    named = dict.fromkeys(p.name for form in forms for p in form.parameters if not p.positional)
+    if (family := FAMILIES.get(distribution)) is None:
+        return []
+    fixed = (p.name for form in family.forms for p in form.parameters if not p.positional)
+    named = dict.fromkeys([*fixed, *(USUAL if family.shapes else ())])
     return [Proposal(f"{name} = ", "parameter", f"of {distribution}") for name in named]
 
 

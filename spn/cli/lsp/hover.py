@@ -5,6 +5,7 @@ import re
 from spn.cli.lsp import help
 from spn.cli.lsp.analysis import Analysis
 from spn.cli.lsp.names import Symbol
+from spn.core.distributions.percentiles import find_level
 from spn.core.formatting import count, list_first
 from spn.core.immutable import immutable
 from spn.core.model import Model
@@ -44,6 +45,8 @@ def hover(analysis: Analysis, offset: int) -> Hover | None:
 def _describe_word(word: str) -> str:
     if word in help.UNIT_HELP:
         return f"unit `{word}` = {help.UNIT_HELP[word]}"
+    if level := find_level(word):
+        return f"`{word}`: the value below which {100 * level:.8g} % of the draws lie"
     return f"`{word}`: {help.EVERYTHING[word]}" if word in help.EVERYTHING else ""
 
 

@@ -22,6 +22,7 @@ from spn.core.distributions.family import (
     not_negative,
     scalar,
 )
+from spn.core.distributions.percentiles import find_level
 from spn.core.errors import ModelError, make_error, suggest_closest
 from spn.core.expr.nodes import Exact, exact
 lazy from spn.core.distributions.capped import cap_distribution
@@ -36,7 +37,8 @@ def distribution(family: str, *positional: Any, **named: Any) -> Distribution:
         Name in the model language, such as "exp", "det", "erlang" or "lognormal".
         "min" takes a distribution and a constant at which to cap it.
     *positional, **named : number or sequence of numbers
-        Parameters as in the model language, in base units (seconds or bytes).
+        Parameters as in the model language, in base units (seconds or bytes). A family with two
+        parameters also takes any two of ``mean``, ``median`` and percentiles such as ``p99``.
 
     Returns
     -------
@@ -52,6 +54,8 @@ def distribution(family: str, *positional: Any, **named: Any) -> Distribution:
     --------
     >>> spn.distribution("erlang", 4, mean=2).variance()
     1.0
+    >>> round(spn.distribution("lognormal", median=0.04, p99=0.4).mean(), 4)
+    0.0653
     >>> spn.distribution("hyperexp", probs=[0.5, 0.5], rates=[1, 2]).mean()
     0.75
     >>> round(spn.distribution("min", spn.distribution("uniform", 0, 2), 1).mean(), 6)
@@ -100,6 +104,12 @@ def build_distribution(family: Family, parameters: Arguments) -> Distribution:
 
 def _constant_limit(form: Form, arguments: Arguments) -> Exact | None:
     """Return the constant that a distribution without spread or with mean 0 is, else None."""
+    if levels := {level for name in arguments if (level := find_level(name))}:
+        name, other = arguments
+        if arguments[name] != arguments[other] or (len(levels) == 1 and arguments[name] != 0):
+            return None
+        not_negative(name, scalar(arguments, name))
+        return scalar(arguments, name)
     if arguments.get("cv") == 0 or arguments.get("sd") == 0:
         centre = "location" if "location" in arguments else "mean"
         not_negative(centre, scalar(arguments, centre))
@@ -125,7 +135,7 @@ def _bind_arguments(
     family: Family, positional: tuple[Any, ...], named: dict[str, Any]
 ) -> dict[str, Any]:
     """Name the positional arguments after the first parametrisation that matches."""
-    for form in family.forms:
+    for form in family.list_forms(named):
         names = [p.name for p in form.parameters if p.positional][: len(positional)]
         if (
             len(names) == len(positional)

@@ -6,11 +6,12 @@ and values in the distribution's constructor. Both raise ValueError with a messa
 
 import math
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from enum import StrEnum
 from fractions import Fraction
 
 from spn.core.distributions.base import FULL, Distribution, Style
+from spn.core.distributions.percentiles import USUAL, Shapes, is_statistic, match_statistics
 from spn.core.expr.nodes import Exact
 from spn.core.immutable import immutable
 
@@ -71,15 +72,35 @@ class Form:
 
 @immutable(kw_only=True)
 class Family:
-    """A named family of distributions, with a one-line summary for the documentation."""
+    """A named family of distributions, with a one-line summary for the documentation.
+
+    If it has ``shapes``, any two of the mean, the median and percentiles are a further form.
+    """
 
     name: str
     distribution: type[Distribution]
     forms: tuple[Form, ...]
     summary: str
+    shapes: Shapes | None = None
 
     def signatures(self) -> str:
-        return " or ".join(f"{self.name}({form.signature()})" for form in self.forms)
+        texts = [form.signature() for form in self.forms]
+        if self.shapes:
+            texts.append(f"two of {', '.join(f'{name}=' for name in USUAL)}, …")
+        return " or ".join(f"{self.name}({text})" for text in texts)
+
+    def list_forms(self, names: Collection[str]) -> tuple[Form, ...]:
+        """Return the fixed forms, and that of these argument names if they are two statistics."""
+        shapes = self.shapes
+        if shapes is None or len(names) != 2 or not all(map(is_statistic, names)):
+            return self.forms
+
+        def build(arguments: Arguments) -> Distribution:
+            values = {name: positive(name, scalar(arguments, name)) for name in names}
+            return match_statistics(self.name, shapes, values)
+
+        parameters = tuple(Parameter(name=name, role=Role.WORK) for name in names)
+        return (*self.forms, Form(parameters=parameters, build=build))
 
     def parameter(self, name: str) -> Parameter | None:
         """Look up a parameter by name in all forms."""
@@ -88,7 +109,7 @@ class Family:
     def form(self, names: Sequence[str]) -> Form:
         """Return the form that accepts these argument names, or raise ValueError."""
         arguments = frozenset(names)
-        for form in self.forms:
+        for form in self.list_forms(names):
             if form.takes(arguments):
                 return form
         listed = ", ".join(sorted(arguments)) or "nothing"

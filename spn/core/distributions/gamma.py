@@ -20,6 +20,7 @@ from spn.core.distributions.family import (
     scalar,
     spread,
 )
+from spn.core.distributions.percentiles import Shapes
 from spn.core.distributions.random import Source
 from spn.core.immutable import immutable
 from spn.kernels import Sampler
@@ -82,6 +83,7 @@ FAMILY = Family(
     name="gamma",
     distribution=Gamma,
     summary="gamma, by mean and coefficient of variation or by shape and scale",
+    shapes=Shapes(lambda cv, scale: Gamma(shape=cv**-2, scale=scale), 30),
     forms=(
         Form(
             parameters=(Parameter(name="mean", role=Role.WORK), Parameter(name="cv")),

@@ -1,4 +1,6 @@
-"""Quantiles from distribution functions."""
+"""Quantiles from distribution functions, and roots without the time that importing SciPy takes."""
+
+from collections.abc import Callable
 
 import numpy as np
 
@@ -28,6 +30,14 @@ def invert(
         above = np.where(enough, middle, above)
         below = np.where(enough, below, middle)
     return above.view(np.float64).reshape(np.shape(p))
+
+
+def bisect_root(f: Callable[[float], float], low: float, high: float) -> float:
+    """Return where `f` changes its sign between `low` and `high`, to the last bit."""
+    starts_positive = f(low) > 0
+    while (middle := (low + high) / 2) not in (low, high):
+        low, high = (middle, high) if (f(middle) > 0) == starts_positive else (low, middle)
+    return middle
 
 
 def invert_unbounded(cdf: ArrayFunction, p: Floats | float) -> Floats:

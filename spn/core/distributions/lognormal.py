@@ -22,6 +22,7 @@ from spn.core.distributions.family import (
     scalar,
     spread,
 )
+from spn.core.distributions.percentiles import Shapes
 from spn.core.distributions.random import Source
 from spn.core.immutable import immutable
 from spn.kernels import Sampler, apply_erfc
@@ -115,6 +116,7 @@ FAMILY = Family(
     distribution=Lognormal,
     summary="exponential of a normal, by its own mean and coefficient of variation or by mu and "
     "sigma of the logarithm",
+    shapes=Shapes(lambda sigma, scale: Lognormal(mu=math.log(scale), sigma=sigma), MAX_SIGMA),
     forms=(
         Form(
             parameters=(Parameter(name="mean", role=Role.WORK), Parameter(name="cv")),

@@ -20,6 +20,7 @@ from spn.core.distributions.family import (
     scalar,
     spread,
 )
+from spn.core.distributions.percentiles import Shapes
 from spn.core.distributions.random import Source
 from spn.core.immutable import immutable
 from spn.kernels import Sampler
@@ -124,5 +125,9 @@ FAMILY = Family(
     name="normal",
     distribution=TruncatedNormal,
     summary="normal truncated at 0; its location is the mean before that",
+    # The location stays within 3 sd of 0, as MIN_SHARE requires.
+    shapes=Shapes(
+        lambda sd, scale: TruncatedNormal(mu=scale * (1 - 3 * sd), sigma=scale * sd), 100
+    ),
     forms=(_form("mean"), _form("location")),
 )

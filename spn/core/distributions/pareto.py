@@ -17,6 +17,7 @@ from spn.core.distributions.family import (
     positive,
     scalar,
 )
+from spn.core.distributions.percentiles import Shapes
 from spn.core.distributions.random import Source
 from spn.core.immutable import immutable
 from spn.kernels import Sampler
@@ -77,6 +78,7 @@ FAMILY = Family(
     name="pareto",
     distribution=Pareto,
     summary="P(X > x) = (scale/x)^alpha from the smallest value scale on",
+    shapes=Shapes(lambda power, scale: Pareto(alpha=1 / power, scale=scale), 10),
     forms=(
         Form(
             parameters=(Parameter(name="alpha"), Parameter(name="scale", role=Role.WORK)),

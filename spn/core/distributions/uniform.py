@@ -17,6 +17,7 @@ from spn.core.distributions.family import (
     not_negative,
     scalar,
 )
+from spn.core.distributions.percentiles import Shapes
 from spn.core.distributions.random import Source
 from spn.core.immutable import immutable
 from spn.kernels import Sampler
@@ -66,6 +67,7 @@ FAMILY = Family(
     name="uniform",
     distribution=Uniform,
     summary="constant density between two bounds",
+    shapes=Shapes(lambda width, high: Uniform(low=high * (1 - width), high=high), 1),
     forms=(
         Form(
             parameters=(

@@ -19,6 +19,8 @@ from spn.core.distributions.family import (
     scalar,
     spread,
 )
+from spn.core.distributions.inversion import bisect_root
+from spn.core.distributions.percentiles import Shapes
 from spn.core.distributions.random import Source
 from spn.core.immutable import immutable
 from spn.kernels import Sampler
@@ -91,16 +93,8 @@ def _exp_minus_1(x: float) -> float:
 def _shape_of(cv: float) -> float:
     """Find the shape for a coefficient of variation by bisection on a log scale."""
     target = math.log1p(cv * cv)
-    low = math.log(0.02)
-    high = math.log(1e6)
-    while True:
-        middle = (low + high) / 2
-        if middle in (low, high):
-            return math.exp(middle)
-        if log_second_ratio(math.exp(middle)) > target:
-            low = middle
-        else:
-            high = middle
+    ends = math.log(0.02), math.log(1e6)
+    return math.exp(bisect_root(lambda log: log_second_ratio(math.exp(log)) - target, *ends))
 
 
 def _by_shape(arguments: Arguments) -> Weibull:
@@ -129,6 +123,7 @@ FAMILY = Family(
     name="weibull",
     distribution=Weibull,
     summary="P(X > x) = exp(-(x/scale)^shape)",
+    shapes=Shapes(lambda power, scale: Weibull(shape=1 / power, scale=scale), 50),
     forms=(
         Form(
             parameters=(Parameter(name="shape"), Parameter(name="scale", role=Role.WORK)),

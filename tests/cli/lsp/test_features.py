@@ -255,6 +255,12 @@ def test_invariants_of_a_place() -> None:
     )
 
 
+def test_hover_of_a_percentile() -> None:
+    text = "timed t : -> ~ gamma(median = 1 s, p999 = 9 s)"
+    assert "99.9 %" in hover(analysis(text), at(text, "p999")).markdown
+    assert "two of mean=, median=" in hover(analysis(text), at(text, "gamma")).markdown
+
+
 def test_no_hover_outside_names() -> None:
     assert hover(analysis(), at(TEXT, "= 3 in")) is None
     assert hover(analysis(""), 0) is None
@@ -296,6 +302,7 @@ HEAD = (
         ("timed t : idle -> |", ["idle", "n"], ["go"]),
         ("timed t : idle -> idle ~ |", ["step", "exp", "fit"], ["idle", "param"]),
         ("timed t : idle -> idle ~ exp(|", ["mean = ", "rate = "], ["idle"]),
+        ("timed t : idle -> idle ~ gamma(|", ["cv = ", "median = ", "p99 = "], ["idle"]),
         ("timed t : idle -> idle ~ step |", ["servers", "over", "when"], ["idle"]),
         ("timed t : idle -> idle ~ step over |", ["up"], ["idle", "step"]),
         ("timed t : idle -> idle ~ step servers |", ["inf", "n"], ["idle"]),

@@ -1,5 +1,6 @@
 """Rules for syntax errors at the start of a declaration: its keyword, its name and what follows."""
 
+from spn.core.distributions.percentiles import find_level
 from spn.core.errors import Diagnostic, closest_match
 from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.expr.units import UNITS
@@ -35,6 +36,14 @@ def diagnose_reserved_word(m: ErrorContext) -> Diagnostic | None:
 
 def diagnose_odd_name(m: ErrorContext) -> Diagnostic | None:
     """Diagnose a declared name with punctuation or misplaced digits."""
+    if (
+        m.token.kind == "number"
+        and m.last.text == "."
+        and m.has("(")
+        and find_level(m.before[-2].text)
+    ):
+        name = f"{m.before[-2].text}_{m.token.text}"
+        return m.error("E0107", "the name of a percentile has no point", f"write {name}")
     if m.token.kind == "number" and _wants_name(m) and m.keyword in DECLARE_ONE:
         text = _run(m, m.token.start)
         return m.error(
