@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
@@ -33,9 +33,11 @@ from spn.traces.fitting.resample import select_fitted
 from spn.traces.records import Trace
 from spn.traces.statistics import duration_statistics, statistics_table
 from spn.traces.steps import PHASES, steps
+from spn.traces.tables.buckets import BucketsError
+lazy from spn.viz.chart import Chart
 lazy from spn.viz.diagram.draw import choose_format
 lazy from spn.viz.diagram.labels import distribution_text
-lazy from spn.viz.plot import FORMATS, Plot, fit_charts
+lazy from spn.viz.plot import FORMATS, Plot, bucket_charts, fit_charts
 
 MAX_OPERATIONS = 10
 FIT_OPTIONS = ("family", "criterion", "method", "zeros", "censored")
@@ -49,9 +51,12 @@ class FitDurations(TableCommand):
       spn fit trace.json.gz
       spn fit trace.json.gz --name compute -o fit.svg
       spn fit tickets.csv --column "Closed - Opened" --where Agent=A1
+      spn fit metrics.txt --name http_request_duration_seconds
     """
 
-    file: Annotated[str, Argument(metavar="FILE", help="A trace or a table of durations.")]
+    file: Annotated[
+        str, Argument(metavar="FILE", help="A trace, or a table of durations or buckets.")
+    ]
     name: Annotated[str | None, option("The operation or phase to fit.", "OP")] = None
     family: Annotated[str, option("Distribution family; auto selects the best.", "NAME")] = "auto"
     criterion: Annotated[Literal["aicc", "bic"], option("How to rank families.")] = "aicc"
@@ -88,24 +93,9 @@ class FitDurations(TableCommand):
         path = trace_path(self.file)
         if self.family not in RANKED_FAMILIES:
             self.reject(f"with --family {self.family}", "criterion")
-        if self.name is None:
-            trace, _ = read_named(path, None, self._list_reading())
-            require_durations(trace)
-            flags = [self.typed[n] for n in (*FIT_OPTIONS, "bootstrap", "plot") if n in self.typed]
-            is_single = has_one_duration(trace)
-            is_chosen = len(trace.operations) > 1 or self.typed.keys() & {
-                "column",
-                "where",
-                "counts",
-            }
-            if not flags and not (is_single and is_chosen):
+        with suppress(BucketsError):  # Buckets have no operations to list.
+            if self.name is None and (trace := self._find_unchosen(path)) is not None:
                 return self._list_contents(trace)
-            if not is_single:
-                message = f"{flags[0]} needs --name: {path} has {count(len(trace.operations), 'operation')}"
-                help = f"`{format_command('fit', path)}` lists them"
-                if trace.is_table() and not (self.column or len(trace.mark_number)):
-                    help += "; if the names only label the rows, name the durations with --column"
-                raise make_error(DataError, "E0804", message, help=help)
         options = self.values("name", "mark", *FIT_OPTIONS) | self.reader_options()
         # The tests of the other families take most of the time, and the summary does not show them.
         fit = fit_file(path, every=self.verbose or self.json, **options)
@@ -118,20 +108,50 @@ class FitDurations(TableCommand):
             )
             blocks.append(table)
         if self.plot:
-            x, cut = self._sample(fit)
-            charts = fit_charts(x, fit.distribution.cdf, fit.distribution.quantile, cut)
-            Plot(
-                charts, f"{fit.source.rpartition(' in ')[0]}: {distribution_text(fit.distribution)}"
-            ).save(self.plot)
+            self._draw(fit).save(self.plot)
             print_note(f"wrote {self.plot}")
         print_json(data) if self.json else print_blocks(blocks)
         return Code.OK
+
+    def _find_unchosen(self, path: Path) -> Trace | None:
+        """Return the trace if no option asks for a fit. Raise DataError if one does, but needs a name."""
+        trace, _ = read_named(path, None, self._list_reading())
+        require_durations(trace)
+        flags = [self.typed[n] for n in (*FIT_OPTIONS, "bootstrap", "plot") if n in self.typed]
+        is_single = has_one_duration(trace)
+        is_chosen = len(trace.operations) > 1 or self.typed.keys() & {"column", "where", "counts"}
+        if not flags and not (is_single and is_chosen):
+            return trace
+        if not is_single:
+            message = (
+                f"{flags[0]} needs --name: {path} has {count(len(trace.operations), 'operation')}"
+            )
+            help = f"`{format_command('fit', path)}` lists them"
+            if trace.is_table() and not (self.column or len(trace.mark_number)):
+                help += "; if the names only label the rows, name the durations with --column"
+            raise make_error(DataError, "E0804", message, help=help)
+        return None
+
+    def _draw(self, fit: Fit) -> Plot:
+        distribution = fit.distribution
+        title = fit.source.rpartition(" in ")[0] or fit.source
+        charts: tuple[Chart, ...]
+        if fit.buckets:
+            charts = bucket_charts(fit.buckets.limits, fit.buckets.shares, distribution.survival)
+        else:
+            x, cut = self._sample(fit)
+            charts = fit_charts(x, distribution.cdf, distribution.quantile, cut)
+        if fit.repeats_sample:  # The data would only be compared with themselves.
+            return Plot((replace(charts[0], series=charts[0].series[:1]),), title)
+        return Plot(charts, f"{title}: {distribution_text(distribution)}")
 
     def _list_reading(self) -> dict[str, str]:
         return self.reader_options() | self.values("censored")
 
     def _sample(self, fit: Fit) -> tuple[Floats, Flags]:
         """Return the durations behind a fit, and which of them are censored."""
+        if fit.buckets:
+            return np.zeros(0), np.zeros(0, dtype=bool)
         path = trace_path(self.file)
         selected = select_durations(path, self.name, self.mark, self._list_reading())
         x = selected.durations

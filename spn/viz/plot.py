@@ -546,6 +546,30 @@ def fit_charts(
     )
 
 
+def bucket_charts(
+    limits: Floats, shares: Floats, survival: Callable[[Any], Any]
+) -> tuple[Chart, ...]:
+    """Chart the CDF and the tail of a fit, with those of a histogram at its finite `limits`."""
+    is_shown = (limits > 0) & np.isfinite(limits)
+    x, above = limits[is_shown], (np.cumsum(shares[::-1])[::-1] - shares)[is_shown]
+    unit, factor = common_unit([np.median(x)], TIME)
+    axis = Axis(title=f"duration [{unit}]", log=bool(x[-1] > LOG_SCALE_RATIO * x[0]))
+
+    def compare(title: str, y: Axis, x: Floats, above: Floats) -> Chart:
+        grid = np.geomspace(x[0] / 1.2, x[-1] * 1.2, 400)
+        data, fitted = (p if y.log else 1 - p for p in (above, survival(grid)))
+        series = (
+            Series(name="buckets", kind="points", x=_to_floats(x / factor), y=_to_floats(data)),
+            Series(name="fitted", kind="curve", x=_to_floats(grid / factor), y=_to_floats(fitted)),
+        )
+        return Chart(title=title, x=axis, y=y, series=series)
+
+    return (
+        compare("distribution", Axis(title="P(X ≤ x)", low=0.0, high=1.02), x, above),
+        compare("tail", Axis(title="P(X > x)", log=True), x[above > 0], above[above > 0]),
+    )
+
+
 def _cdf_chart(
     data: Floats,
     cut: Flags,

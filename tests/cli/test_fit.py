@@ -2,6 +2,7 @@
 
 import gzip
 import json
+import re
 from pathlib import Path
 
 import numpy as np
@@ -186,3 +187,21 @@ def test_a_trace_gives_the_distributions_of_a_model_unless_they_are_set(spn: Run
     steps = json.loads(done.out)["measures"]["steps"]["value"]
     # Both times are constant, so there is no sampling error.
     assert steps == pytest.approx(1 / (compute + 1e-3))
+
+
+def test_buckets_are_fitted_at_once(spn: Run) -> None:
+    Path("b.csv").write_text("le_ms,count\n10,200\n20,500\n40,850\n80,990\n+Inf,1000\n")
+    assert re.search(r"up to 20 ms +300 +30\.00 +3\d\.\d\d", spn("fit", "b.csv").out)
+    done = spn("fit", "b.csv", "--bootstrap", "20", "-o", "b.svg")
+    assert "20 bootstrap replicates" in done.out and "P(X &gt; x)" in Path("b.svg").read_text()
+
+
+@pytest.mark.parametrize("family", ["empirical", "smooth"])
+def test_data_are_not_compared_with_themselves(spn: Run, family: str) -> None:
+    times = (1 + 2 * (k // 50 % 2) + k % 7 / 10 for k in range(400))
+    Path("t.csv").write_text("\n".join(["wait", *map(str, times)]))
+    arguments = "fit", "t.csv", "--unit", "ms", "--family", family
+    text = " ".join(spn(*arguments, "-o", "t.svg").out.split())
+    assert 'write replay("t.csv", unit = "ms")' in text and "Kolmogorov" not in text
+    assert "fitted" not in Path("t.svg").read_text()
+    assert json.loads(spn(*arguments, "--json").out)["ks"] == "nan"

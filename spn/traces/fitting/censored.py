@@ -8,6 +8,7 @@ other likelihoods are maximised numerically, on binned durations.
 
 import math
 from collections.abc import Callable
+from functools import partial
 
 import numpy as np
 lazy from scipy.optimize import minimize
@@ -27,7 +28,8 @@ from spn.traces.fitting.density import evaluate_cdf, log_density, log_survival
 from spn.traces.fitting.errors import FitError
 
 MIXTURES = ("hyper_erlang", "mix_lognormal")
-CENSORED = ("exp", "erlang", "gamma", "lognormal", "weibull", "hyperexp", *MIXTURES)
+SEARCHED = ("exp", "erlang", "gamma", "lognormal", "weibull", "hyperexp")
+CENSORED = (*SEARCHED, *MIXTURES)
 BINS = 4000
 STAGES = 100  # of an Erlang distribution
 TAIL_POINTS = 32  # at least
@@ -56,16 +58,41 @@ def estimate_censored(
     if family == "exp":
         return Exponential(rate=rate)
     groups = bin_durations(x, BINS, censored)
+    likelihood = partial(_binned_likelihood, groups=groups)
+    return estimate_by_search(family, rate, partial(_maximise, groups), likelihood)
+
+
+def estimate_by_search(
+    family: str,
+    rate: float,
+    maximise: Callable[..., Distribution],
+    likelihood: Callable[[Distribution], float],
+) -> Distribution:
+    """Fit one of :data:`SEARCHED` to durations with a mean of roughly 1 / `rate`.
+
+    ``maximise(build, *start)`` finds the best positive arguments of a function that builds it.
+    """
+    if family == "exp":
+        return maximise(lambda rate: Exponential(rate=rate), rate)
     if family == "hyperexp":
-        return _maximise(_build_hyperexponential, groups, 1, 2 * rate, rate / 2)
+        return maximise(_build_hyperexponential, 1, 2 * rate, rate / 2)
     if family == "weibull":
-        return _maximise(lambda k, scale: Weibull(shape=k, scale=scale), groups, 1, 1 / rate)
+        return maximise(lambda k, scale: Weibull(shape=k, scale=scale), 1, 1 / rate)
     if family == "lognormal":
-        return _maximise(
-            lambda sigma, median: Lognormal(mu=math.log(median), sigma=sigma), groups, 1, 1 / rate
-        )
-    gamma = _maximise(lambda k, mean: Gamma(shape=k, scale=mean / k), groups, 1, 1 / rate)
-    return gamma if family == "gamma" else _round_to_erlang(gamma, groups)
+        return maximise(lambda sigma, x: Lognormal(mu=math.log(x), sigma=sigma), 1, 1 / rate)
+    gamma = maximise(lambda k, mean: Gamma(shape=k, scale=mean / k), 1, 1 / rate)
+    assert isinstance(gamma, Gamma)
+    if family == "gamma":
+        return gamma
+    if gamma.shape > STAGES:
+        raise FitError(f"it would take {gamma.shape:.4g} stages")
+
+    def fit_rate(k: int) -> Distribution:
+        return maximise(lambda rate: Erlang(k=k, rate=rate), k / gamma.mean())
+
+    # The best order is an integer next to the best shape.
+    orders = {max(1, math.floor(gamma.shape)), math.ceil(gamma.shape)}
+    return max(map(fit_rate, orders), key=likelihood)
 
 
 def reestimate_censored(
@@ -154,18 +181,6 @@ def censored_distance(distribution: Distribution, x: Floats, censored: Flags) ->
     return float(np.maximum(abs(after - fitted), abs(before - fitted))[is_reliable].max())
 
 
-def _round_to_erlang(gamma: Gamma, groups: Groups) -> Distribution:
-    """Try the integers on both sides of the best shape of a gamma distribution."""
-    if gamma.shape > STAGES:
-        raise FitError(f"it would take {gamma.shape:.4g} stages")
-
-    def fit_rate(k: int) -> Erlang:
-        return _maximise(lambda rate: Erlang(k=k, rate=rate), groups, k / gamma.mean())
-
-    orders = {max(1, math.floor(gamma.shape)), math.ceil(gamma.shape)}
-    return max(map(fit_rate, orders), key=lambda erlang: _binned_likelihood(erlang, groups))
-
-
 def _build_hyperexponential(odds: float, first: float, second: float) -> Distribution:
     p = odds / (1 + odds)
     return HyperExponential(probs=(p, 1 - p), rates=(first, second))
@@ -179,11 +194,11 @@ def _binned_likelihood(distribution: Distribution, groups: Groups) -> float:
     return float(complete + censored) / groups.n
 
 
-def _maximise[D: Distribution](build: Callable[..., D], groups: Groups, *start: float) -> D:
+def _maximise(groups: Groups, build: Callable[..., Distribution], *start: float) -> Distribution:
     """Maximise the likelihood over the positive arguments of `build`."""
 
     # Logarithms of ratios make the search the same for microseconds as for hours.
-    def build_at(logs: Floats) -> D:
+    def build_at(logs: Floats) -> Distribution:
         return build(*(start * np.exp(logs)).tolist())
 
     def loss(logs: Floats) -> float:

@@ -69,7 +69,7 @@ def fit_censored(x: Floats, cut: Flags, options: FitOptions, warnings: list[str]
     )
     if options.kind == "auto":
         candidates = _screen_mixtures(candidates, *prepared)
-        chosen, reason = _choose(candidates, options.criterion)
+        chosen, reason = choose_unskipped(candidates, options.criterion)
         doubts = _check_skipped(candidates[0], chosen)
     else:
         chosen, reason = candidates[0], REQUESTED
@@ -134,7 +134,7 @@ def _screen_mixtures(candidates: Sequence[Alternative], x: Floats, cut: Flags) -
     ]
 
 
-def _choose(candidates: Sequence[Alternative], criterion: str) -> tuple[Alternative, str]:
+def choose_unskipped(candidates: Sequence[Alternative], criterion: str) -> tuple[Alternative, str]:
     """Select among the sorted candidates that have no note, and give the reason."""
     chosen, reason = prefer_simplest([a for a in candidates if not a.note] or candidates, criterion)
     skipped = [f"{a.family} ({a.note})" for a in takewhile(lambda a: a.note, candidates)]
@@ -211,7 +211,7 @@ def refit_censored(fitted: Fit, start: Distribution, x: Floats, cut: Flags) -> D
         raise ValueError("all durations drawn are censored")
     family = fitted.family
     if family == "empirical":
-        best, _ = _choose(fitted.alternatives, fitted.criterion)
+        best, _ = choose_unskipped(fitted.alternatives, fitted.criterion)
         assert best.distribution is not None
         family, start = best.family, best.distribution
     prepared = _prepare(x, cut) if fitted.alternatives or family in MIXTURES else (x, cut)

@@ -16,10 +16,15 @@ MIN_COUNT = 5  # durations per component
 MIN_OBSERVED = 0.25  # probability of a component up to the longest complete duration
 
 
+def find_mean_beyond(distribution: Distribution, longest: float) -> float:
+    """Return the share of the mean that comes from the time beyond `longest`."""
+    times = longest * np.append(0.0, np.geomspace(1e-9, 1, 1000))
+    return 1 - float(np.trapezoid(distribution.survival(times), times)) / distribution.mean()
+
+
 def is_mean_extrapolated(distribution: Distribution, longest: float) -> bool:
     """Return whether more than half of the mean comes from the time beyond `longest`."""
-    times = longest * np.append(0.0, np.geomspace(1e-9, 1, 1000))
-    return bool(distribution.mean() > 2 * np.trapezoid(distribution.survival(times), times))
+    return find_mean_beyond(distribution, longest) > 0.5
 
 
 def find_undetermined(mixture: Mixture, x: Floats, cut: Flags) -> str:

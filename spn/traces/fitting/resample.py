@@ -1,7 +1,7 @@
 """Bootstrap estimates of the uncertainty of fitted parameters."""
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import fields
 
 import numpy as np
@@ -10,6 +10,7 @@ from spn.core.arrays import Flags, Floats, Ints
 from spn.core.distributions.base import Distribution
 from spn.core.errors import DataError, make_error
 from spn.core.immutable import immutable
+from spn.traces.fitting.bucket_fit import resample_buckets
 from spn.traces.fitting.censored_fit import refit_censored
 from spn.traces.fitting.clean import Censoring, validate_censoring, validate_durations
 from spn.traces.fitting.families import ESTIMATED
@@ -77,7 +78,7 @@ class Bootstrap:
 
 def bootstrap(
     fitted: Fit,
-    durations: Sequence[float] | Floats,
+    durations: Sequence[float] | Floats = (),
     replicates: int = REPLICATES,
     *,
     censored: Censoring = None,
@@ -91,7 +92,7 @@ def bootstrap(
     fitted : Fit
         Original fit. Refits keep its family and order and start from its parameters.
     durations : array_like, shape (n,)
-        The original sample in seconds, including any zeros.
+        The original sample in seconds, including any zeros. A fit to buckets needs none.
     replicates : int, optional
         Number of replicates, from 20 to 100,000.
     censored : array_like of bool, shape (n,), optional
@@ -135,7 +136,7 @@ def bootstrap(
         message = f"{replicates:,} replicates are more than the limit of {MAX_REPLICATES:,}"
         raise make_error(DataError, "E0813", message, help="1,000 suffice for a 95 % interval")
     is_used = select_fitted(fitted, x, cut)
-    if is_used.sum() != fitted.n:
+    if is_used.sum() != fitted.n and not fitted.buckets:
         raise make_error(
             DataError, "E0813", f"the fit is to {fitted.n} durations, not to these {len(x)}"
         )
@@ -145,15 +146,19 @@ def bootstrap(
         raise make_error(DataError, "E0813", message, help="pass the same `censored` as to fit")
     if block is None:
         block = _block_length(fitted.independence, fitted.n)
-    if not 1 <= block <= len(x):
-        raise make_error(DataError, "E0813", f"block must be between 1 and {len(x)}, got {block}")
+    if not 1 <= block <= fitted.n:
+        raise make_error(DataError, "E0813", f"block must be between 1 and {fitted.n}, got {block}")
     rng = np.random.default_rng(seed)
     failures = 0
     distributions: list[Distribution] = []
     while len(distributions) < replicates:
         rows = in_blocks(len(x), block, rng)
         try:
-            distributions.append(refit_sample(fitted, x[rows], cut[rows]))
+            distributions.append(
+                resample_buckets(fitted, rng)
+                if fitted.buckets
+                else refit_sample(fitted, x[rows], cut[rows])
+            )
         except ValueError as error:
             failures += 1
             if failures > max(1, MAX_FAILURE_FRACTION * replicates):
@@ -183,10 +188,16 @@ def resample_indices(values: Floats, seed: Sequence[int]) -> Ints:
     return in_blocks(n, _block_length(test, n), np.random.default_rng([*seed, n]))
 
 
-def refit_resampled(fitted: Fit, selected: Selection, rows: Ints) -> Distribution:
-    """Refit to some rows of a sample, each with its censoring flag, or raise DataError (E0812)."""
-    cut = None if selected.censored is None else selected.censored[rows]
+def refit_resampled(
+    fitted: Fit, select: Callable[[], Selection], seed: Sequence[int]
+) -> Distribution:
+    """Refit to one bootstrap sample of the buckets or of `select()`, or raise DataError (E0812)."""
     try:
+        if fitted.buckets:
+            return resample_buckets(fitted, np.random.default_rng(seed))
+        selected = select()
+        rows = resample_indices(selected.durations, seed)
+        cut = None if selected.censored is None else selected.censored[rows]
         return refit_sample(fitted, selected.durations[rows], cut)
     except ValueError as error:
         message = f"cannot fit a bootstrap sample: {error}"

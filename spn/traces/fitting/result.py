@@ -15,6 +15,7 @@ from spn.core.table import Align, Column, Table
 from spn.traces.arrivals import describe_change, write_schedule
 from spn.traces.fitting.independence import Independence, OrderEffect
 from spn.traces.records import CHANGING_RATE
+from spn.traces.tables.buckets import Buckets
 
 SHORT_DIGITS = 4
 MAX_LITERAL = 1200  # characters; a longer distribution is not written out
@@ -92,6 +93,9 @@ class Fit(Tabular):
     hourly_rates : mapping of int to float
         Arrivals per hour for each hour of the day, if the durations are the times between
         timestamps whose rate changes significantly over the day. Otherwise it is empty.
+    buckets : Buckets or None
+        The ``limits`` and ``counts`` of the histogram, if that was the sample. ``mean`` and ``cv``
+        then describe the distribution, and ``ks`` is the distance at the limits.
     """
 
     distribution: Distribution
@@ -121,6 +125,7 @@ class Fit(Tabular):
     method: str = "likelihood"
     matches_mean: bool = False
     hourly_rates: Mapping[int, float] = field(default_factory=dict)
+    buckets: Buckets | None = None
 
     @property
     def repeats_sample(self) -> bool:
@@ -172,6 +177,10 @@ class Fit(Tabular):
             "alternatives": [_row(a) for a in self.alternatives],
             "warnings": list(self.warnings),
             "hourly_rates": {str(hour): rate for hour, rate in self.hourly_rates.items()},
+            "buckets": [
+                {"le": value_to_json(limit), "count": n, "observed": share, "fitted": fitted}
+                for limit, n, share, fitted in self._list_buckets()
+            ],
             "source": self.source,
             "seed": self.seed,
         }
@@ -245,7 +254,7 @@ class Fit(Tabular):
         remarks += (f"{n:,} {kind}" for n, kind in kinds if n)
         origin = f" ({', '.join(remarks)})" if remarks else ""
         # The moments of a censored sample are unknown.
-        link = ". The distribution has" if self.censored else ", with"
+        link = ". The distribution has" if self.censored or self.buckets else ", with"
         yield (
             f"It describes {count(self.n, 'duration')}{origin}{link} a mean of "
             f"{quantity(self.mean, TIME, 4)} and a coefficient of variation (cv) of {number(self.cv, 3)}."
@@ -269,7 +278,9 @@ class Fit(Tabular):
             yield self._tabulate_best()
         if self.reason != REQUESTED:
             yield f"Why {self.family}: {self.reason}."
-        if self.p_value is not None:
+        if self.buckets:
+            yield from self._describe_buckets(self.buckets)
+        elif self.p_value is not None:
             verdict = "rejects" if self.p_value < SIGNIFICANCE else "does not reject"
             yield (
                 f"A Kolmogorov-Smirnov test {verdict} the fit at the {percent(SIGNIFICANCE)} level "
@@ -279,6 +290,36 @@ class Fit(Tabular):
             yield f"The Kolmogorov-Smirnov distance from the data is {number(self.ks, 2)}."
         elif self.repeats_sample:
             yield "It is made of the durations themselves, so there is no fit to test."
+
+    def _list_buckets(self) -> list[tuple[float, ...]]:
+        """Return the limit, the count, and the observed and fitted share of each bucket."""
+        if (b := self.buckets) is None:
+            return []
+        columns = b.limits, b.counts, b.shares, b.expect_shares(self.distribution)
+        return list(zip(*(column.tolist() for column in columns), strict=True))
+
+    def _describe_buckets(self, buckets: Buckets) -> Iterator[ResultBlock]:
+        last = quantity(buckets.limits[-2], TIME, 4)
+        rows = tuple(
+            (
+                f"up to {quantity(limit, TIME, 4)}" if limit < math.inf else f"over {last}",
+                f"{n:,.0f}",
+                *(f"{100 * share:.2f}" for share in shares),
+            )
+            for limit, n, *shares in self._list_buckets()
+        )
+        columns = (Column(name, Align.POINT) for name in ("count", "observed %", "fitted %"))
+        yield Table((Column("bucket"), *columns), rows, "the durations in each bucket:")
+        low, high = (quantity(x, TIME, 3) for x in buckets.bound_mean())
+        if buckets.mean is not None:
+            yield "The mean is exact: it is the recorded sum divided by the count."
+        elif buckets.counts[-1]:
+            yield (
+                f"The counts show only that the mean is above {low}, because the last bucket is "
+                f"open. The fit assumes that the durations over {last} follow its tail."
+            )
+        else:
+            yield f"The counts alone put the mean between {low} and {high}."
 
     def document_blocks(self) -> Iterator[ResultBlock]:
         """Yield the blocks with all families."""

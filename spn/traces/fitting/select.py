@@ -19,6 +19,7 @@ from spn.core.expr.nodes import exact
 from spn.core.files import StrPath
 from spn.core.immutable import immutable
 from spn.core.keywords import check_keywords
+from spn.traces.fitting.bucket_fit import fit_buckets
 from spn.traces.fitting.candidates import (
     MAX_KS,
     NEGLIGIBLE_CV,
@@ -67,6 +68,7 @@ from spn.traces.fitting.options import (
 )
 from spn.traces.fitting.result import REQUESTED, Alternative, Fit
 from spn.traces.records import Trace
+from spn.traces.tables.buckets import BucketsError
 from spn.traces.tables.sheet import TABLE_OPTIONS
 
 LEAST = 5  # minimum sample size for automatic selection
@@ -127,7 +129,8 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
         Non-negative durations in recorded order, as seconds or as time differences of Python,
         NumPy or pandas. Masked values are left out. In a DataFrame, as in a file, a heading such
         as ``duration_ms`` gives another unit. The name of a Series does not. Timestamps give the
-        times between arrivals.
+        times between arrivals. A file or DataFrame with a column ``le`` holds cumulative buckets,
+        which are fitted as intervals.
     family : str, optional
         "auto"; exp, erlang, gamma, lognormal, weibull, normal, uniform, triangular, beta, pareto;
         hyperexp (two branches), hyper_erlang, mix_lognormal;
@@ -212,7 +215,6 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
         raise make_error(DataError, "E0811", message, help=help)
     if censored is not None:
         reading["censored"] = "0"  # The flags answer the reader's questions.
-    selected = select_durations(durations, name, mark, reading)
     options = FitOptions(
         kind=resolve_family(family),
         criterion=validate_choice("criterion", criterion, CRITERIA),
@@ -220,10 +222,26 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
         every=every,
         seed=seed,
         samples=samples,
-        resolution=resolution or selected.resolution,
-        source=source or selected.source,
+        resolution=resolution,
+        source=source,
     )
     check_options(options, family)
+    try:
+        selected = select_durations(durations, name, mark, reading)
+    except BucketsError as found:
+        if mark or censored is not None or "censored" in reading or zeros != "mass":
+            message = "mark, censored and zeros have no effect on buckets"
+            raise make_error(DataError, "E0811", message, help="leave them out") from None
+        return fit_buckets(found.sheet, name, options, is_file=not hasattr(durations, "columns"))
+    is_answered = censored is not None or "censored" in reading
+    if selected.censoring_advice and not (is_answered or isinstance(durations, Trace)):
+        raise make_meaning_error(
+            f"a column seems to mark censored durations of {selected.source}",
+            help=f"{selected.censoring_advice}; give --censored 0 if all durations are complete",
+        )
+    options = replace(
+        options, resolution=resolution or selected.resolution, source=source or selected.source
+    )
     result = _fit_selected(
         selected, selected.censored if censored is None else censored, zeros, options
     )

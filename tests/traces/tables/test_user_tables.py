@@ -122,7 +122,7 @@ RATES = ("samples_per_s", "tokens_s", "it/s", "img_per_sec", "throughput", "mb_s
         ("ms,Killed\n1,No\n2,Yes\n", {}, "1 unfinished row"),
         ("duration_ms,unit\n3,s\n", {}, "contradicts"),
         ("op,duration_ms,calls\ncompute,4000,40\n", {}, "summary"),
-        ("le_ms,count\n100,90\n200,99\n1000,100\n", {}, "summary"),
+        ("le_ms,count\n100,90\n200,99\n1000,100\n", {}, "cumulative buckets"),
         ("step,start,duration_ms\n0,5,3\n", {}, "unit of column"),
         (",duration_ms\ncount,40\nmean,100\nstd,5\n25%,97\n", {}, "no durations"),
         ("a_ms,a_ms\n1,2\n", {"column": "a_ms"}, "more than one"),
