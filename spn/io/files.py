@@ -7,7 +7,7 @@ import glob
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from fractions import Fraction
-from functools import wraps
+from functools import partial, wraps
 from itertools import filterfalse
 from pathlib import Path
 from typing import Any, cast
@@ -159,9 +159,9 @@ class Files(Resolver, Reader):
             reading = {k: v for k, v in options.items() if k in FILE_OPTIONS["empirical"]}
             name = reading.pop("name", None)
             mark = reading.pop("mark", None)
-            selected = select_durations(self._find(file), name, mark, reading)
-            rows = self._select(file, selected.durations)
-            fitted = replace(fitted, distribution=refit_resampled(fitted, selected, rows))
+            select = partial(select_durations, self._find(file), name, mark, reading)
+            seed = [self.bootstrap_seed, *Path(file.value).name.encode()]
+            fitted = replace(fitted, distribution=refit_resampled(fitted, select, seed))
         return Fitted(
             distribution=fitted.distribution,
             description=fitted.describe(),

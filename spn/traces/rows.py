@@ -17,6 +17,7 @@ from spn.traces.labels import is_index
 from spn.traces.readers.registry import choose_reader, read
 from spn.traces.records import Trace
 from spn.traces.steps import PHASES, members, steps
+from spn.traces.tables.buckets import refuse_buckets
 from spn.traces.tables.cells import parse_durations
 from spn.traces.tables.censoring import (
     find_states,
@@ -87,7 +88,9 @@ def read_rows(
         def report(what: str, example: str, column: str = "") -> None:
             warn(f"{what}: {example}")
 
-        sample = Sample(select_rows(open_sheet(source, options, report)))
+        sheet = open_sheet(source, options, report)
+        refuse_buckets(sheet)
+        sample = Sample(select_rows(sheet))
         if sample.sheet.titles and not has_operation_column(sample.header):
             if mark is not None:
                 message = f"mark has no effect: each line of {source.path} is a step"

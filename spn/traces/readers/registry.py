@@ -16,6 +16,7 @@ from spn.traces.readers import (
     log_text,
     logs,
     nsight,
+    prometheus,
     stepstats,
     xplane,
 )
@@ -76,6 +77,7 @@ READERS: tuple[Reader, ...] = (
     Reader(name="TensorFlow RunMetadata", recognises=stepstats.recognises, read=stepstats.read),
     Reader(name="TensorFlow XSpace", recognises=xplane.recognises, read=xplane.read),
     Reader(name="Chakra trace", recognises=execution_graphs.recognises, read=execution_graphs.read),
+    _make_table_reader("Prometheus page", "metrics", prometheus.recognises, prometheus.open_sheet),
     LOG,
     _make_table_reader("CSV table", "CSV", text.recognises, text.open_sheet),
 )

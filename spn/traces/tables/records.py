@@ -27,6 +27,7 @@ from spn.traces.records import (
     Trace,
 )
 from spn.traces.table import Table
+from spn.traces.tables.buckets import refuse_buckets
 from spn.traces.tables.cells import Series, find_mark, parse_floats, parse_integers, parse_numbers
 from spn.traces.tables.censoring import (
     OpenRows,
@@ -63,6 +64,7 @@ def build_trace(sheet: Sheet, table: Table, format_: str, digest: Callable[[], s
         raise make_error(
             DataError, "E0803", f"{sheet.path} holds no durations: it has no rows of data"
         )
+    refuse_buckets(sheet)
     sample = Sample(select_rows(sheet))
     meaning = find_meaning(sample)
     roles = find_roles(sample, meaning.columns)
@@ -202,9 +204,6 @@ def _repeat_rows(times: Times, meaning: Meaning, series: Series) -> Times:
             f"{meaning} of {series.sheet.path} gives the times between rows, which have no counts"
         )
         raise make_meaning_error(message, help="give one row for each arrival")
-    if meaning.columns[0].base.lower() == "le":
-        message = f"{series.sheet.path} is a cumulative histogram, with the upper limits in le"
-        raise make_meaning_error(message, help="give the middle of each bucket, with its own count")
     rows = shuffle_counted(series)
     return Times(rows, times.durations[rows])
 
