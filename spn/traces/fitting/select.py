@@ -233,12 +233,6 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
             message = "mark, censored and zeros have no effect on buckets"
             raise make_error(DataError, "E0811", message, help="leave them out") from None
         return fit_buckets(found.sheet, name, options, is_file=not hasattr(durations, "columns"))
-    is_answered = censored is not None or "censored" in reading
-    if selected.censoring_advice and not (is_answered or isinstance(durations, Trace)):
-        raise make_meaning_error(
-            f"a column seems to mark censored durations of {selected.source}",
-            help=f"{selected.censoring_advice}; give --censored 0 if all durations are complete",
-        )
     options = replace(
         options, resolution=resolution or selected.resolution, source=source or selected.source
     )
