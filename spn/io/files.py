@@ -156,7 +156,7 @@ class Files(Resolver, Reader):
         self.sample_sizes.append(fitted.distribution.sample_size)
         if self.bootstrap_seed is not None:
             # The other options of fit(…) do not concern the reader.
-            reading = {k: v for k, v in options.items() if k in FILE_OPTIONS["empirical"]}
+            reading = {k: v for k, v in options.items() if k in FILE_OPTIONS["replay"]}
             name = reading.pop("name", None)
             mark = reading.pop("mark", None)
             select = partial(select_durations, self._find(file), name, mark, reading)
@@ -193,6 +193,7 @@ class Files(Resolver, Reader):
         reading = dict(options)
         name = reading.pop("name", None)
         mark = reading.pop("mark", None)
+        draws = reading.pop("draws", "")
         recorded = read_recorded(self._find(file), name, mark, reading)
         values = recorded.durations
         seconds = values / 1e9
@@ -202,7 +203,7 @@ class Files(Resolver, Reader):
         exact = tuple(Fraction(v, 10**9) for v in values[self._select(file, seconds)].tolist())
         distribution = build_distribution(FAMILIES["empirical"], {"values": exact})
         effect = judge_order(seconds, are_gaps=recorded.are_instants)
-        assign(distribution, lost_order=describe_lost_order(effect, recorded.pooling))
+        assign(distribution, lost_order=describe_lost_order(effect, recorded.pooling, draws))
         return distribution
 
     @_remembered

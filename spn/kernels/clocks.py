@@ -84,8 +84,8 @@ def draw_work(sim: pointer[Simulation], t: Index) -> double:
     leaf = sim.net.leaves + index
     parameters = sim.net.parameters + leaf.parameters.begin
     if leaf.column >= 0:
-        if leaf.sampler == Sampler.REPLAY:
-            value = read_recorded(sim, leaf)
+        if leaf.joint < 0:
+            value = read_recorded(sim, parameters)
         else:
             leaf = update_joint(sim, leaf)
             joint = sim.joints + leaf.joint
@@ -123,16 +123,16 @@ def keep_resolvable(sim: pointer[Simulation], leaf: pointer[Leaf], ticks: double
 @cfunc
 @nogil
 @exceptval(check=False)
-def read_recorded(sim: pointer[Simulation], leaf: pointer[Leaf]) -> double:
+def read_recorded(sim: pointer[Simulation], p: pointer[double]) -> double:
     """Return the next value of a replay, as :meth:`spn.core.net.replays.Cursor.read` does.
 
-    The parameters are the offset of its values, their number, the starting row and the first value.
+    ``p`` has its cursor, the offset of its values, their number, the starting row and the first value.
     """
-    p = sim.net.parameters + leaf.parameters.begin
-    count: int64_t = sim.column_draws[leaf.column]
-    sim.column_draws[leaf.column] += 1
-    row: int64_t = (cast(int64_t, p[2]) + count) % cast(int64_t, p[1])
-    return sim.net.recorded[cast(int64_t, p[0]) + row] if count else p[3]
+    cursor = cast(Index, p[0])
+    count: int64_t = sim.column_draws[cursor]
+    sim.column_draws[cursor] += 1
+    row: int64_t = (cast(int64_t, p[3]) + count) % cast(int64_t, p[2])
+    return sim.net.recorded[cast(int64_t, p[1]) + row] if count else p[4]
 
 
 @cfunc
@@ -159,9 +159,11 @@ def update_joint(sim: pointer[Simulation], leaf: pointer[Leaf]) -> pointer[Leaf]
         leaf += 1
     if used:
         parameters = sim.net.parameters + leaf.parameters.begin + 2
-        joint.value = random_variate(
-            stream, leaf.sampler, parameters, span_size(leaf.parameters) - 2
-        )
+        if leaf.sampler == Sampler.REPLAY:
+            joint.value = read_recorded(sim, parameters)
+        else:
+            count = span_size(leaf.parameters) - 2
+            joint.value = random_variate(stream, leaf.sampler, parameters, count)
     return leaf
 
 

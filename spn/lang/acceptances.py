@@ -24,7 +24,7 @@ def check_acceptance(statement: ast.Accept, scope: Scope, report: Report) -> Non
         report.error("E0237", message, statement.code.span, help=help)
     elif code not in ACCEPTABLE:
         message = f"{code} is not the code of a question or warning about places or transitions"
-        help = "the codes that can be accepted are W0201, W0301 to W0310, W0314, W0320 to W0326, and W0404"
+        help = "the codes that can be accepted are W0201, W0301 to W0310, W0314, and W0320 to W0326"
         report.error("E0237", message, statement.code.span, help=help)
     for target in statement.targets:
         scope.find(_get_kind(target, scope), target, report, stars=True)

@@ -10,8 +10,8 @@ from spn.lang.syntax import ast
 _TABLE = ("unit", "where", "counts", "dates", "decimal", "sheet", "censored")
 _READING = ("name", "mark", "column", "pattern", *_TABLE)
 FILE_OPTIONS = {
-    "fit": (*_READING, "family", "criterion", "method", "zeros"),
-    "empirical": _READING,
+    "fit": (*_READING, "family", "criterion", "method", "zeros", "draws"),
+    "empirical": (*_READING, "draws"),
     "replay": (*_READING, "position"),
     "joint": ("mark", *_TABLE),
 }

@@ -14,7 +14,7 @@ from spn.core.distributions.family import Argument, Family, Parameter, Shape, ch
 from spn.core.distributions.joint import Column, SharedDraw, columns_of, map_columns
 from spn.core.distributions.joint import joint as joint_distributions
 from spn.core.distributions.normal import TruncatedNormal
-from spn.core.distributions.replay import Replay, require_no_replay
+from spn.core.distributions.replay import Replay
 from spn.core.errors import Diagnostic, Severity, SpnError
 from spn.core.expr.nodes import Exact, Node, Number
 from spn.core.immutable import immutable
@@ -314,7 +314,6 @@ class Distributions:
             message = f"{what}: a joint or shared draw would lose its correlation here"
             self.report.error("E0416", message, node.span)
             raise EvaluationError
-        self._try_build(node, lambda: require_no_replay(distribution))
         return distribution
 
     def _count(self, node: ast.Expr) -> int:

@@ -295,3 +295,30 @@ def test_written_model_replays_the_same(tmp_path):
     model = load(tmp_path, load=0.5)
     spn.export(model, tmp_path / "flat.spn")
     assert spn.solve(tmp_path / "flat.spn")["p99"] == spn.solve(model)["p99"]
+
+
+@pytest.mark.parametrize("engine", ["compiled", "python"])
+def test_parts_of_a_shared_draw_come_from_one_row(engine):
+    model = spn.parse("""dist step[i in 1..2] = shared(scale(replay([3 s, 9 s, 6 s, 12 s]), 2))
+    place a[i in 1..2] = 1, b[i in 1..2]
+    timed forward[i in 1..2] : a[i] -> b[i] ~ part(step[i], 0, 1/3)
+    timed backward[i in 1..2] : b[i] -> a[i] ~ part(step[i], 1/3, 1)
+    measure first = P(#b[1] > 0) over 0 s..14 s
+    measure second = P(#b[2] > 0) over 0 s..14 s""")
+    result = spn.simulate(model, engine=engine, seed=1)
+    assert [14 * result["first"], 14 * result["second"]] == pytest.approx([4 + 2, 8])
+
+
+def test_bundled_workers_replay_their_steps(tmp_path):
+    steps = np.repeat([0.1, 0.3], 100) * np.random.default_rng(0).uniform(0.95, 1.05, 200)
+    path = tmp_path / "steps.csv"
+    pd.DataFrame({"step_ms": np.rint(1000 * steps)}).to_csv(path, index=False)
+
+    def solve(step):
+        model = spn.load("sgd/all_reduce.spn", workers=4, step=step)
+        return spn.solve(model, seed=1)
+
+    with pytest.raises(OpenQuestionError, match="W0404"):
+        solve(f'empirical("{path.as_posix()}")')
+    assert solve(f'empirical("{path.as_posix()}", draws = independent)').converged
+    assert solve(f'replay("{path.as_posix()}")').converged

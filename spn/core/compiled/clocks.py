@@ -11,7 +11,7 @@ from spn.core.distributions.base import ZERO, Distribution
 from spn.core.distributions.family import cumulative
 from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import Leaf, leaves
-from spn.core.distributions.replay import Replay
+from spn.core.distributions.replay import get_replay
 from spn.core.expr.evaluate import UndefinedError, evaluate, fold
 from spn.core.expr.nodes import ONE, Exact, Node, Number, constant, exact, places_of, walk
 from spn.core.graphs import find_components
@@ -108,13 +108,13 @@ def find_rounded_races(net: Net, work: Clockwork, observed: Set[str]) -> list[st
 def list_rounded(net: Net) -> list[Timed]:
     """Return the transitions whose delays can tie, but need not be integer numbers of ticks."""
     varying = [t for t in _with_discrete_work(net) if _has_variable_timing(t)]
-    shared = (row for row in correlated_rows(net) if not all(c.atoms() for c in row.columns))
+    shared = (row for row in correlated_rows(net) if not all(map(_is_discrete, row.columns)))
     uses = (t for row in shared for t in row.transitions)
     return list({t.name: t for t in (*varying, *uses)}.values())
 
 
 def _is_discrete(distribution: Distribution) -> bool:
-    return isinstance(distribution, Replay) or distribution.atoms() is not None
+    return get_replay(distribution) is not None or distribution.atoms() is not None
 
 
 def _has_variable_timing(t: Timed) -> bool:
@@ -403,11 +403,9 @@ def _leaf_denominator(leaf: Leaf, factor: Exact, cache: _DenominatorCache) -> in
     )
     if key in cache:
         return cache[key]
-    d = leaf.distribution
-    # The values of a replay are too many to list, but two generate their lattice.
-    values = (
-        (ZERO, d.series.resolution) if isinstance(d, Replay) else (x for x, _ in d.atoms() or ())
-    )
+    values = [x for x, _ in leaf.distribution.atoms() or ()]
+    if replay := get_replay(leaf.distribution):  # These two generate the lattice of its values.
+        values = [ZERO, replay.series.resolution]
     denominator = _common_denominator(
         [_rational(leaf.shift + leaf.scale * value) * _rational(factor) for value in values]
     )

@@ -27,7 +27,7 @@ from spn.core.compiled.dependency import (
 from spn.core.compiled.program import Programs
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.joint import Column, SharedDraw
-from spn.core.distributions.replay import Replay
+from spn.core.distributions.replay import get_replay
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, Exact, Node, constant
 from spn.core.grouping import group_pairs, index_items
@@ -267,14 +267,16 @@ class Tables:
             column = self._columns.setdefault(
                 (distribution.row, distribution.column), len(self._columns)
             )
-        elif isinstance(distribution, Replay):
-            key = cursor = find_cursors(self._net)[t.name, distribution]
-            column = self._columns[cursor]
-        if key not in self._samplers:
-            sampler, values = (
-                self._add_cursor(key) if isinstance(key, Cursor) else _encode(distribution)
-            )
-            self._samplers[key] = sampler, _append(self.parameters, map(float, values))
+        if replay := get_replay(distribution):
+            cursor = find_cursors(self._net)[t.name, replay]
+            interval = distribution.interval if isinstance(distribution, SharedDraw) else ()
+            column = self._columns[cursor] if joint < 0 else column
+            if (key := (cursor, interval)) not in self._samplers:
+                values = (*interval, *self._add_cursor(cursor))
+                self._samplers[key] = Sampler.REPLAY, _append(self.parameters, values)
+        elif key not in self._samplers:
+            sampler, parameters = _encode(distribution)
+            self._samplers[key] = sampler, _append(self.parameters, map(float, parameters))
         return {
             "sampler": self._samplers[key][0],
             "parameters": self._samplers[key][1],
@@ -288,13 +290,14 @@ class Tables:
             "cumulative": row.upto,
         }
 
-    def _add_cursor(self, cursor: Cursor) -> tuple[int, Sequence[Exact]]:
-        """Return the sampler of a replay and its parameters."""
+    def _add_cursor(self, cursor: Cursor) -> tuple[float, ...]:
+        """Return the parameters of a replay, as ``read_recorded`` in the kernel takes them."""
         values = cursor.values
         if id(values) not in self._offsets:
             self._offsets[id(values)] = sum(map(len, self.recorded))
             self.recorded.append(values)
-        return Sampler.REPLAY, (self._offsets[id(values)], len(values), cursor.start, cursor.first)
+        offset = self._offsets[id(values)]
+        return self._columns[cursor], offset, len(values), cursor.start, cursor.first
 
     def _rank(self, indices: Sequence[int]) -> Record:
         """Order transitions by priority, those with queues last, and return that order's span."""

@@ -24,6 +24,7 @@ from spn.core.distributions.histogram import atom_values, decompose
 from spn.core.distributions.leaves import leaves
 from spn.core.distributions.order_statistics import MAX_TIME, breakpoints, mean_of
 from spn.core.distributions.random import Source
+from spn.core.distributions.replay import require_no_replay
 from spn.core.expr.nodes import Exact
 from spn.core.immutable import immutable
 
@@ -172,6 +173,7 @@ def maximum(distribution: Distribution, n: int) -> Distribution:
         raise ValueError(f"maximum needs at least 1 draw, got {n}")
     if n == 1 or constant_value(distribution) is not None:
         return distribution
+    require_no_replay(distribution)
     result = Maximum(terms=((n, distribution),))
     return result if distribution.atoms() is None else _mark_truncation(result.sampled, result)
 
@@ -188,6 +190,7 @@ def total(terms: tuple[tuple[int, Distribution], ...]) -> Distribution:
 
 
 def _add_random_terms(terms: tuple[tuple[int, Distribution], ...]) -> Distribution:
+    require_no_replay(*(d for _, d in terms))
     gammas = [(n, *parameters) for n, d in terms if (parameters := _gamma_parameters(d))]
     if len(gammas) == len(terms) and len({scale for *_, scale in gammas}) == 1:
         gamma = Gamma(shape=math.fsum(n * shape for n, shape, _ in gammas), scale=gammas[0][2])

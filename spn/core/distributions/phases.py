@@ -17,6 +17,7 @@ from spn.core.distributions.family import assign
 from spn.core.distributions.histogram import Histogram
 from spn.core.distributions.joint import Column, SharedDraw, make_column
 from spn.core.distributions.random import Source
+from spn.core.distributions.replay import require_no_replay
 from spn.core.expr.nodes import Exact
 from spn.core.immutable import immutable
 
@@ -46,6 +47,7 @@ class Phases(Distribution):
     def __post_init__(self) -> None:
         if (self.examples < 0).any() or not (self.examples.sum(axis=1) > 0).all():
             raise ValueError("every step of phases needs durations that add up to more than 0")
+        require_no_replay(self.total)
         assign(self, sample_size=self.total.sample_size)
 
     @cached_property

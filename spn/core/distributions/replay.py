@@ -24,6 +24,7 @@ from spn.core.distributions.family import (
     format_argument,
     vector,
 )
+from spn.core.distributions.joint import SharedDraw
 from spn.core.distributions.leaves import leaves
 from spn.core.distributions.random import Source
 from spn.core.immutable import immutable
@@ -157,15 +158,21 @@ class Replay(Distribution):
         return f"replay({text}, position = {self.position})" if self.position else f"replay({text})"
 
 
+def get_replay(leaf: Distribution) -> Replay | None:
+    """Return the replay that a leaf is, or of which it is a shared draw."""
+    inner = leaf.marginal if isinstance(leaf, SharedDraw) else leaf
+    return inner if isinstance(inner, Replay) else None
+
+
 def replays_of(distribution: Distribution) -> list[Replay]:
     """Return the replays in a possibly composite distribution."""
-    return [x.distribution for x in leaves(distribution) if isinstance(x.distribution, Replay)]
+    return [found for x in leaves(distribution) if (found := get_replay(x.distribution))]
 
 
 def require_no_replay(*distributions: Distribution) -> None:
     """Raise ValueError if a function of some distributions would drop a recorded order."""
     if any(map(replays_of, distributions)):
-        raise ValueError("a replay would lose its order here; only scale, shift and mix keep it")
+        raise ValueError("a replay would lose its order here; use empirical(…) to leave it out")
 
 
 FAMILY = Family(

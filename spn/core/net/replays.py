@@ -13,6 +13,7 @@ from functools import lru_cache
 import numpy as np
 
 from spn.core.arrays import Floats
+from spn.core.distributions.joint import columns_of
 from spn.core.distributions.replay import NANOSECONDS, Replay, replays_of
 from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
@@ -46,6 +47,12 @@ def list_replays(net: Net) -> list[Use]:
     if not any(found.values()):
         return []
     return [(t, x) for t in timed for x in dict.fromkeys(found[id(t.distribution)])]
+
+
+def name_reader(t: Timed, replay: Replay) -> str:
+    """Name what takes a row for a transition: its shared draw, its timer, or the transition itself."""
+    draws = (x.row for x in columns_of(t.distribution) if replay in replays_of(x))
+    return next(draws, t.timer or t.name)
 
 
 def has_dependent_delays(net: Net) -> bool:
@@ -83,9 +90,9 @@ def find_cursors(net: Net) -> dict[tuple[str, Replay], Cursor]:
             else:
                 values = _sort_by_time(replay, leader) if leader else replay.series.values
                 first = float(values[0])
-            # The arms of a timer use one clock.
             owners = group_pairs(
-                ("" if replay.position == "shared" else t.timer or t.name, t) for t in transitions
+                ("" if replay.position == "shared" else name_reader(t, replay), t)
+                for t in transitions
             )
             for k, users in enumerate(owners.values()):
                 start = 0 if replay.position == "own" else k * len(values) // len(owners)

@@ -34,7 +34,7 @@ from spn.core.compiled.log import FIRING
 from spn.core.distributions.joint import Column, SharedDraw
 from spn.core.distributions.leaves import draw_leaf
 from spn.core.distributions.random import Random, Source, seeds_of
-from spn.core.distributions.replay import Replay
+from spn.core.distributions.replay import Replay, get_replay
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import constant
 from spn.core.grouping import group_pairs
@@ -801,15 +801,18 @@ class Trajectory:
             row = next(r for r in rows if u < r.upto)
         leaf = row.leaf
         if isinstance(leaf.distribution, Replay):
-            cursor = find_cursors(self.compiled.net)[s.transition.name, leaf.distribution]
-            value = cursor.read(self.replayed[cursor])
-            self.replayed[cursor] += 1
+            value = self._read_recorded(s, leaf.distribution)
         elif isinstance(leaf.distribution, Column):
-            row, value = self._draw_column(leaf.distribution, row, rows)
+            row, value = self._draw_column(s, leaf.distribution, row, rows)
         else:
             return self._to_ticks(s, draw_leaf(leaf, source), row)
         work = float(row.leaf.shift) + float(row.leaf.scale) * value
         return self._to_ticks(s, work, row)
+
+    def _read_recorded(self, s: TransitionClocks, replay: Replay) -> float:
+        cursor = find_cursors(self.compiled.net)[s.transition.name, replay]
+        self.replayed[cursor] += 1
+        return cursor.read(self.replayed[cursor] - 1)
 
     def _to_ticks(self, s: TransitionClocks, work: float, row: LeafRow) -> float:
         ticks = min(max(work, row.limits[0]), row.limits[1]) * s.factor * self.ticks
@@ -819,7 +822,7 @@ class Trajectory:
         return keep_resolvable(self.now, ticks * scale) if row.limits[0] else ticks * scale
 
     def _draw_column(
-        self, column: Column, leaf: LeafRow, leaves: Sequence[LeafRow]
+        self, s: TransitionClocks, column: Column, leaf: LeafRow, leaves: Sequence[LeafRow]
     ) -> tuple[LeafRow, float]:
         """Read a column of the current row, drawing a new row first if that column was used.
 
@@ -839,7 +842,8 @@ class Trajectory:
             index += 1 if row.level >= column.interval[1] else -1
             column = cast(SharedDraw, leaves[index].leaf.distribution)
         if used:
-            row.value = column.draw(source)
+            replay = get_replay(column)
+            row.value = self._read_recorded(s, replay) if replay else column.draw(source)
         return leaves[index], row.value
 
     # --- groups -----------------------------------------------------------------------------------

@@ -18,7 +18,7 @@ from spn.core.arrays import Floats
 from spn.core.compiled.dependency import reads
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.leaves import leaves
-from spn.core.distributions.replay import Replay
+from spn.core.distributions.replay import get_replay
 from spn.core.expr.nodes import ONE
 from spn.core.expr.symbols import UnsupportedError
 from spn.core.immutable import immutable
@@ -86,7 +86,9 @@ def has_random_delays(net: Net) -> bool:
 
 def _is_random(t: Timed) -> bool:
     first, *others = leaves(t.distribution)
-    return bool(others) or not isinstance(first.distribution, Deterministic | Replay)
+    return bool(others) or not (
+        isinstance(first.distribution, Deterministic) or get_replay(first.distribution)
+    )
 
 
 def join_repeated(model: Model, options: SimulationOptions) -> dict[MeasureKind, Model]:
@@ -275,7 +277,7 @@ class RepeatedRecording:
         return (
             not is_persistent(net)
             or any(reads(t.scale) for t in timed)
-            or len(self.lengths) < len(list_replays(net))
+            or any(x.position == "shared" for _, x in list_replays(net))
             or any(isinstance(x, FiringRate) and x.value != ONE for x in self.simulator.rewards)
         )
 

@@ -76,15 +76,20 @@ def lint_net(net: Net, hints: SourceHints) -> list[Diagnostic]:
     return name_statements(_list_diagnostics(net, hints), net)
 
 
-def _list_diagnostics(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
+def lint_given_values(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
+    """Yield what the values of parameters and distributions can cause in a sound net."""
     yield from check_dead_nodes(net, hints.varying)
+    yield from ask_about_order(net)
+    yield from ask_about_positions(net)
+
+
+def _list_diagnostics(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
+    yield from lint_given_values(net, hints)
     unstated = list(ask_about_servers(net, hints.folded))
     yield from unstated
     yield from ask_about_rates(net)
     yield from ask_about_tests(net)
     yield from ask_about_draws(net)
-    yield from ask_about_order(net)
-    yield from ask_about_positions(net)
     yield from ask_about_twins(net)
     yield from ask_about_confusion(net)
     yield from ask_about_ties(net)

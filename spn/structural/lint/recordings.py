@@ -7,10 +7,10 @@ from spn.core.errors import RECORDED_ORDER, Diagnostic
 from spn.core.expr.nodes import ONE, Node
 from spn.core.grouping import group_pairs
 from spn.core.measure import Average, Throughput, Utilisation
-from spn.core.net.model import INPUT, OUTPUT, Net, Timed, find_arc_places, timed_transitions
+from spn.core.net.model import INPUT, OUTPUT, Net, find_arc_places, timed_transitions
 from spn.core.net.names import get_array, list_indices, name_arrays
-from spn.core.net.replays import group_by_table, list_replays
-from spn.structural.lint.questions import accept, ask
+from spn.core.net.replays import group_by_table, list_replays, name_reader
+from spn.structural.lint.questions import ask
 lazy from spn.structural.replicas.fusion import is_persistent
 
 
@@ -27,7 +27,10 @@ def ask_about_order(net: Net) -> Iterator[Diagnostic]:
                 "write `replay` in place of `fit` or `empirical`, with the same file",
                 "the values should come in their recorded order",
             ),
-            (accept(RECORDED_ORDER, t), "independent draws are meant"),
+            (
+                'give `fit` or `empirical` the option draws = "independent"',
+                "the order should be left out",
+            ),
         ]
         if not find_arc_places(t, INPUT):
             schedule = "use the schedule that `spn fit` prints, or select one period with `where`"
@@ -69,18 +72,17 @@ def depends_only_on_means(net: Net, terms: tuple[Node, ...]) -> bool:
 
 
 def ask_about_positions(net: Net) -> Iterator[Diagnostic]:
-    """Ask how a replayed column is divided, unless all its users are equal workers."""
+    """Ask how a replayed column is divided, unless all its readers are equal workers."""
     for table in group_by_table(list_replays(net)):
-        statements = group_pairs(((_name_statement(t), x), t) for t, x in table)
-        shapes = {
-            (len(copies), len(list_indices(copies[0].name))) for copies in statements.values()
-        }
+        readers = dict.fromkeys((x, name_reader(t, x)) for t, x in table)
+        statements = group_pairs(((x, get_array(name)), name) for x, name in readers)
+        shapes = {(len(copies), len(list_indices(copies[0]))) for copies in statements.values()}
         for replay, users in group_pairs((x, t) for t, x in table if not x.position).items():
-            is_one_statement = len(set(map(_name_statement, users))) == 1
-            if is_one_statement and (len(shapes) == 1 or not list_indices(users[0].name)):
+            first, *others = (copies for (x, _), copies in statements.items() if x == replay)
+            if not others and (len(shapes) == 1 or not list_indices(first[0])):
                 continue
             who = name_arrays(t.name for t in users)
-            subject = f"the copies of {who}" if is_one_statement else who
+            subject = who if others else f"the copies of {who}"
             yield ask(
                 "W0405",
                 f"{subject} replay the same values of {replay.file or 'a list'}: which rows does each get?",
@@ -99,7 +101,3 @@ def ask_about_positions(net: Net) -> Iterator[Diagnostic]:
                     "they are separate workers, which start at different rows",
                 ),
             )
-
-
-def _name_statement(t: Timed) -> str:
-    return get_array(t.timer or t.name)

@@ -15,6 +15,7 @@ from spn.core.arrays import Floats, Ints
 from spn.core.expr.dimensions import TIME
 from spn.core.formatting import common_unit, number
 from spn.core.immutable import immutable
+from spn.traces.fitting.options import validate_choice
 from spn.traces.records import CHANGING_RATE, QUIET_DAYS
 
 LAGS = 10
@@ -73,8 +74,11 @@ def judge_order(values: Sequence[float] | Floats, *, are_gaps: bool) -> OrderEff
     return _describe_order(x, *max(found)[1:], are_gaps) if found else None
 
 
-def describe_lost_order(effect: OrderEffect | None, warnings: Iterable[str]) -> str:
-    """Return why a model must be asked about independent draws, or "" if there is no reason."""
+def describe_lost_order(effect: OrderEffect | None, warnings: Iterable[str], draws: str) -> str:
+    """Return why a model must be asked about independent draws, or "" if `draws` or the data settle it."""
+    if draws:
+        validate_choice("draws", draws, ("independent",))
+        return ""
     return effect.sentence if effect else next(filter(is_about_order, warnings), "").split(";")[0]
 
 

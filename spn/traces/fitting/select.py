@@ -114,6 +114,7 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
     method: str = "likelihood",
     zeros: str = "mass",
     censored: Censoring | str | Literal[0] = None,
+    draws: str = "",
     every: bool = False,
     seed: int = 0,
     samples: int = SAMPLES,
@@ -153,6 +154,8 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
         are complete. Only exp, erlang,
         gamma, lognormal, weibull, hyperexp, hyper_erlang and mix_lognormal support censoring.
         The KS distance then uses the Kaplan-Meier estimate and has no p-value.
+    draws : {"independent"}, optional
+        Confirms that a model may draw independently, although the order of the durations matters.
     every : bool, optional
         Compute p-values and the cross-validated log-likelihood for every candidate.
     seed : int, optional
@@ -239,6 +242,8 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
     result = _fit_selected(
         selected, selected.censored if censored is None else censored, zeros, options
     )
+    lost_order = describe_lost_order(result.order_effect, result.warnings, draws)
+    assign(result.distribution, lost_order=lost_order)
     return replace(result, hourly_rates=selected.hourly_rates)
 
 
@@ -266,8 +271,7 @@ def _fit_selected(selected: Selection, censored: Censoring, zeros: str, options:
             f"assumed; it affects the mean, and supports only as many workers as {size} durations would"
         )
         result = replace(result, warnings=(*result.warnings, warning))
-    lost_order = describe_lost_order(result.order_effect, result.warnings)
-    assign(result.distribution, sample_size=size, lost_order=lost_order)
+    assign(result.distribution, sample_size=size)
     return result
 
 
