@@ -13,6 +13,8 @@ from typing import Any, cast, dataclass_transform
 # Checkpoints recognise a model and its options by digests of their fields. A new field of such a
 # class is declared as ``field(default=..., metadata=ADDED)``. It then counts only if it is set.
 ADDED = {"added": True}
+# A field that caches must tell apart, but that changes no result, is left out of the digests.
+REMARK = {"remark": True}
 
 
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))

@@ -22,7 +22,7 @@ from typing import Any
 import numpy as np
 
 from spn.core.distributions.joint import ColumnValues
-from spn.core.immutable import is_unset
+from spn.core.immutable import REMARK, is_unset
 from spn.core.model import Model, get_folded
 from spn.core.net.model import Net, cached_by_net, immediate_transitions, timed_transitions
 from spn.core.result import Provenance
@@ -141,7 +141,9 @@ def _equality_fields(kind: type) -> tuple[Field[Any], ...] | None:
     """Return the dataclass fields used for equality, or None for other types."""
     if kind not in _COMPARED:
         plain = is_dataclass(kind) and not issubclass(kind, Enum)
-        _COMPARED[kind] = tuple(f for f in fields(kind) if f.compare) if plain else None
+        _COMPARED[kind] = (
+            tuple(f for f in fields(kind) if f.compare and f.metadata != REMARK) if plain else None
+        )
     return _COMPARED[kind]
 
 

@@ -40,7 +40,7 @@ class Combination(Distribution):
     terms: tuple[tuple[int, Distribution], ...]
 
     def __post_init__(self) -> None:
-        assign(self, sample_size=0)  # only subclasses with slots get the default
+        assign(self, sample_size=0, lost_order="")  # only subclasses with slots get the default
 
     @abstractmethod
     def _support(self) -> Distribution:

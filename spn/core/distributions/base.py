@@ -16,7 +16,7 @@ import numpy as np
 
 from spn.core.arrays import Floats
 from spn.core.distributions.random import Source
-from spn.core.immutable import immutable
+from spn.core.immutable import REMARK, immutable
 lazy from spn.core.expr.nodes import Exact
 
 # See the methods of `Distribution` that return these.
@@ -83,7 +83,7 @@ class Distribution(ABC):
     """
 
     sample_size: int = field(default=0, init=False, compare=False, repr=False)
-    lost_order: str = field(default="", init=False, compare=False, repr=False)
+    lost_order: str = field(default="", init=False, hash=False, repr=False, metadata=REMARK)
     family: ClassVar[str]
 
     @abstractmethod

@@ -40,7 +40,7 @@ class Histogram(Distribution):
     __hash__ = object.__hash__
 
     def __post_init__(self) -> None:
-        assign(self, sample_size=0)  # only subclasses with slots get the default
+        assign(self, sample_size=0, lost_order="")  # only subclasses with slots get the default
 
     @cached_property
     def _above(self) -> Floats:

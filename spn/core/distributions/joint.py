@@ -190,7 +190,8 @@ def make_column(row: str, name: str, values: tuple[Exact, ...], marginal: Distri
     column = object.__new__(Column)
     if not isinstance(values, ColumnValues):
         values = ColumnValues(values)
-    assign(column, row=row, column=name, values=values, marginal=marginal, sample_size=0)
+    assign(column, row=row, column=name, values=values, marginal=marginal)
+    assign(column, sample_size=0, lost_order="")
     return column
 
 

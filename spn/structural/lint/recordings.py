@@ -16,12 +16,11 @@ lazy from spn.structural.replicas.fusion import is_persistent
 
 def ask_about_order(net: Net) -> Iterator[Diagnostic]:
     """Ask about independent draws from data whose order matters."""
-    found: dict[int, str] = {}  # Replicas share their distribution.
-    for t in timed_transitions(net):
-        if id(t.distribution) not in found:
-            found[id(t.distribution)] = _find_lost_order(t.distribution)
-        if not (effect := found[id(t.distribution)]):
-            continue
+    timed = timed_transitions(net)
+    distinct = {id(t.distribution): t.distribution for t in timed}  # Replicas share theirs.
+    effects = {key: _find_lost_order(d) for key, d in distinct.items()}
+    users = group_pairs((x, t) for t in timed if (x := effects[id(t.distribution)]))
+    for effect, (t, *others) in users.items():
         answers = [
             (
                 "write `replay` in place of `fit` or `empirical`, with the same file",
@@ -38,7 +37,7 @@ def ask_about_order(net: Net) -> Iterator[Diagnostic]:
                 1, (schedule, "the arrivals are random, at a rate that changes over the day")
             )
         message = f"{get_array(t.name)} draws recorded values independently, but their order matters: {effect}"
-        yield ask(RECORDED_ORDER, message, t.delay_span, [t.name], *answers)
+        yield ask(RECORDED_ORDER, message, t.delay_span, [x.name for x in (t, *others)], *answers)
 
 
 def _find_lost_order(distribution: Distribution) -> str:
@@ -46,8 +45,7 @@ def _find_lost_order(distribution: Distribution) -> str:
     parts = [d for _, _, _, d in distribution.components() or ()]
     parts += [d for _, d in getattr(distribution, "terms", ())]
     parts += [d for x in ("whole", "marginal", "total") if (d := getattr(distribution, x, None))]
-    own: str = getattr(distribution, "lost_order", "")  # Only classes with slots get the default.
-    return own or next(filter(None, map(_find_lost_order, parts)), "")
+    return distribution.lost_order or next(filter(None, map(_find_lost_order, parts)), "")
 
 
 def depends_only_on_means(net: Net, terms: tuple[Node, ...]) -> bool:
