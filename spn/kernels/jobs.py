@@ -31,7 +31,8 @@ from cython import (
     sizeof,
     void,
 )
-from cython.cimports.libc.math import INFINITY
+from cython.cimports.cpython.bytearray import PyByteArray_AS_STRING, PyByteArray_Resize
+from cython.cimports.libc.math import INFINITY, NAN
 from cython.cimports.libc.stdint import int64_t
 from cython.cimports.libc.stdlib import free, qsort
 from cython.cimports.libc.string import memmove, memset
@@ -42,6 +43,7 @@ from cython.cimports.spn.kernels.state import (
     Firing,
     Job,
     JobQueue,
+    JobRow,
     JobToken,
     Pick,
     Stream,
@@ -235,7 +237,8 @@ class JobRule:
     """What the firing of one transition does to jobs.
 
     `move` is a :class:`spn.routes.jobs.moves.JobMove`, which explains the flags. With `is_stay`, a
-    job is the stay of one token in the only job place.
+    job is the stay of one token in the only job place. Most rules are *simple*: they take at most
+    one token, from a queue in order of arrival, and give at most one.
     """
 
     inputs: list[JobArc]
@@ -253,8 +256,12 @@ class JobRule:
     may_reject: bint
     is_stay: bint
     pick: Pick
+    is_simple: bint
+    source: JobPlace  # of the last input, or None
+    target: JobPlace  # of the last output, or None
 
     def __init__(self, arcs: Any, move: Any, is_stay: bint, pick: Pick) -> None:
+        arc: JobArc
         self.inputs, self.flushes, self.drops, self.others, self.outputs = arcs
         self.is_first = move.is_first
         self.is_last = move.is_last
@@ -266,6 +273,16 @@ class JobRule:
         self.may_reject = move.may_reject
         self.is_stay = is_stay
         self.pick = pick
+        self.is_simple = max(len(self.inputs), len(self.outputs)) <= 1 and not (
+            self.flushes or self.drops or self.is_fork or self.is_merge or is_stay
+        )
+        for arc in self.inputs:
+            self.source = arc.place
+            self.is_simple &= arc.count == 1
+            self.is_simple &= not (arc.is_random or arc.is_newest or arc.leaves_clocks)
+        for arc in self.outputs:
+            self.target = arc.place
+            self.is_simple &= arc.count == 1
 
 
 @final
@@ -275,11 +292,14 @@ class JobObserver(Observer):
 
     `places` maps each JobPlace to whether it is tracked. Its tokens have serial numbers from 1.
     The jobs that start while ``is_measuring`` is False are followed, but not measured. With
-    ``times_losses``, a job that leaves by an exit has an infinite delay.
+    ``times_losses``, a job that leaves by an exit has an infinite delay. With ``keeps_rows``, each
+    measured job gets a ``JobRow`` instead of an entry among the delays.
     """
 
     is_measuring = declare(bint, visibility="public")
     times_losses = declare(bint, visibility="public")
+    keeps_rows = declare(bint, visibility="public")
+    has_drawn = declare(bint, visibility="readonly")  # whether chance has chosen between jobs
     departures: bytes
     first_departure: Index  # the first that is not of an earlier firing
     stream: Stream
@@ -288,6 +308,8 @@ class JobObserver(Observer):
     taken: JobQueue  # the tokens that the current firing has taken
     jobs: JobQueue  # their jobs, each once
     delays: Buffer  # in seconds
+    rows: bytearray  # with room to spare; NumPy takes it over without a copy
+    firing: pointer[Firing]  # the current one
     n_created: int64_t
     n_started: int64_t
     n_finished: int64_t
@@ -299,6 +321,7 @@ class JobObserver(Observer):
         place: JobPlace
         super().__init__(tables, marking, rules)
         self.stream = stream_from_words(words)
+        self.rows = bytearray()
         self.create_job()  # Entry 0 stands for no job.
         self.is_measuring = True
         for place, is_tracked in places.items():
@@ -327,6 +350,13 @@ class JobObserver(Observer):
         self.delays.size = 0
         return self.delays.data[:size] if size else b""
 
+    def take_rows(self) -> bytearray:
+        """Return the rows of the measured jobs in order of their start. No firing may follow."""
+        rows, self.rows = self.rows, bytearray()
+        self.keeps_rows = False
+        PyByteArray_Resize(rows, self.n_started * sizeof(JobRow) if rows else 0)
+        return rows
+
     def count_jobs(self) -> tuple[int, int]:
         """Return the numbers of measured jobs that have finished and that have left otherwise."""
         return self.n_finished, self.n_lost
@@ -345,6 +375,7 @@ class JobObserver(Observer):
         return cast(pointer[Job], self.pool.data) + number
 
     @cfunc
+    @inline
     @exceptval(-1, check=False)
     def create_job(self) -> Index:
         """Return the number of an empty entry with one reference."""
@@ -384,6 +415,8 @@ class JobObserver(Observer):
                 return
             if job.is_measured and not job.has_finished:
                 self.n_lost += 1
+                if self.keeps_rows:
+                    self.end_row(job)
             if job.member > 0:
                 self.release(job.member)
             following = job.next
@@ -404,28 +437,91 @@ class JobObserver(Observer):
                 link = self.get_job(link).next
         return numbers
 
+    @cfunc
+    @inline
+    @exceptval(check=False)
+    def end_row(self, job: pointer[Job]) -> void:
+        """Record that a measured job leaves in the current firing."""
+        row = cast(pointer[JobRow], PyByteArray_AS_STRING(self.rows)) + job.row
+        row.end = self.firing.time
+        row.delay = elapsed(job.start, self.firing.instant) / self.context.net.ticks
+        row.exit = self.firing.transition
+        row.has_arrived = job.has_finished
+
+    @cfunc
+    @inline
+    @exceptval(check=False)
+    def choose(self, count: Index) -> Index:
+        """Choose uniformly from ``range(count)``."""
+        self.has_drawn |= count > 1
+        return random_index(address(self.stream), count)
+
     # --- a firing
 
     @cfunc
     def fire(self, rule_object: Any, firing: pointer[Firing]) -> void:
-        """Take the jobs of the inputs, end or start jobs, and give them to the outputs."""
+        """Move the jobs of one firing."""
         rule = cast(JobRule, rule_object)
         rank: Index = 0
         n_lost = self.n_lost
+        self.firing = firing
         if rule.pick == Pick.RANK:
             rank = firing.rank
         elif rule.pick in (Pick.AT_RANDOM, Pick.UNORDERED):
-            n_clocks = running_clocks(address(self.context), firing.transition)
-            rank = random_index(address(self.stream), n_clocks)
-        n_first: Index = 0  # the jobs of the first input that has any
+            rank = self.choose(running_clocks(address(self.context), firing.transition))
+        if not rule.is_simple or (rule.source is not None and rule.source.next_serial):
+            self.pass_jobs(rule, rank, self.take_jobs(rule, rank, firing), firing)
+        else:
+            self.move_job(rule, rank, firing)
+        if self.times_losses and not self.keeps_rows:
+            for _ in range(self.n_lost - n_lost):
+                self.record_delay(INFINITY)
+
+    @cfunc
+    @inline
+    @exceptval(-1, check=False)
+    def move_job(self, rule: JobRule, rank: Index, firing: pointer[Firing]) -> Index:
+        """Apply a simple rule, without the lists that batches and joins need."""
+        job: Index = 0
         if rule.pick in (Pick.NUMBER, Pick.UNORDERED):
-            self.take_from_service(rule, rank, firing)
+            job = self.take_from_service(rule.source, rule.pick, rank, firing)
+        elif rule.source is not None:
+            job = remove_job(address(rule.source.queue), min(rank, rule.source.queue.size - 1))
+        if self.get_job(job).member > 0:  # The token is a batch.
+            append_token(address(self.taken), job, 0)
+            self.pass_jobs(rule, rank, 0, firing)
+            return 0
+        if rule.is_last:
+            self.finish_job(job, firing)
+        if rule.target is not None:
+            if rule.is_first or rule.is_last or rule.is_exit or job == 0:
+                self.release(job)
+                job = self.start_job(rule.is_first and self.is_measuring, firing)
+            self.put_token(rule.target, job)
+            self.get_job(job).references -= 1
+        else:
+            self.release(job)
+        return 0
+
+    @cfunc
+    def take_jobs(self, rule: JobRule, rank: Index, firing: pointer[Firing]) -> Index:
+        """Move the tokens of the inputs to ``taken``, and return the result of any merge, or 0."""
+        if rule.pick in (Pick.NUMBER, Pick.UNORDERED):
+            job = self.take_from_service(rule.source, rule.pick, rank, firing)
+            append_token(address(self.taken), job, 0)
         elif len(rule.inputs) == 1:
             self.take_tokens(cast(JobArc, rule.inputs[0]), rank, firing)
         elif rule.is_merge:
-            n_first = self.merge(rule, rank, firing)
+            return self.merge(rule, rank, firing)
         elif len(rule.inputs) > 1:
             self.join(rule, rank, firing)
+        return 0
+
+    @cfunc
+    def pass_jobs(
+        self, rule: JobRule, rank: Index, n_first: Index, firing: pointer[Firing]
+    ) -> void:
+        """End the taken jobs or start new ones, and give them to the outputs."""
         if rule.is_stay:
             self.count_stays(rule, firing)
             return
@@ -447,9 +543,6 @@ class JobObserver(Observer):
             self.put_jobs(rule, rule.is_first or is_ending or rule.is_exit, firing)
         self.discard_taken(0)
         self.jobs.size = 0
-        if self.times_losses:
-            for _ in range(self.n_lost - n_lost):
-                self.record_delay(INFINITY)
 
     @cfunc
     def merge(self, rule: JobRule, rank: Index, firing: pointer[Firing]) -> Index:
@@ -525,22 +618,25 @@ class JobObserver(Observer):
         return self.read_multiplicity(arc.place.index, arc_type, firing)
 
     @cfunc
-    def take_from_service(self, rule: JobRule, rank: Index, firing: pointer[Firing]) -> void:
-        """Take one token in constant time, even if thousands of servers are busy."""
-        place = cast(JobArc, rule.inputs[0]).place
+    @inline
+    @exceptval(check=False)
+    def take_from_service(
+        self, place: JobPlace, pick: Pick, rank: Index, firing: pointer[Firing]
+    ) -> Index:
+        """Remove a token and return its job, in constant time even with thousands of servers."""
         queue = address(place.queue)
         tokens = get_tokens(queue)
-        if rule.pick == Pick.UNORDERED:
+        if pick == Pick.UNORDERED:
             tokens[0], tokens[rank] = tokens[rank], tokens[0]
-            append_token(address(self.taken), remove_job(queue, 0), 0)
-            return
+            return remove_job(queue, 0)
         # The token leaves a gap until all older ones have left too.
         position: Index = firing.clock - 1 - place.n_dropped
-        append_token(address(self.taken), tokens[position].job, 0)
+        job = tokens[position].job
         tokens[position].job = 0
         while queue.size > 0 and get_tokens(queue).job == 0:
             remove_job(queue, 0)
             place.n_dropped += 1
+        return job
 
     @cfunc
     @inline
@@ -555,7 +651,7 @@ class JobObserver(Observer):
             position = min(rank * count, position)
         for _ in range(count):
             if arc.is_random:
-                position = random_index(address(self.stream), arc.place.queue.size)
+                position = self.choose(arc.place.queue.size)
             self.take_token(arc, position)
 
     @cfunc
@@ -586,7 +682,7 @@ class JobObserver(Observer):
             if position < 0:
                 n_left: Index = place.queue.size - place.n_gaps
                 if arc.is_random:
-                    rank = random_index(address(self.stream), n_left)
+                    rank = self.choose(n_left)
                 position = place.skip_tokens(min(rank, n_left - 1), arc.is_newest)
             token = get_tokens(address(place.queue)) + position
             append_token(address(self.taken), token.job, 0)
@@ -681,7 +777,7 @@ class JobObserver(Observer):
                     latest = max(latest, since)
                 ready.append((since, len(ready), token.job))
         if shortest.is_random:
-            rank = random_index(address(self.stream), len(ready))
+            rank = self.choose(len(ready))
         return sorted(ready)[rank][2] if rank < len(ready) else 0
 
     @cfunc
@@ -816,6 +912,9 @@ class JobObserver(Observer):
             raise RepeatedJobError
         job.has_finished = True
         self.n_finished += 1
+        if self.keeps_rows:
+            self.end_row(job)
+            return 0
         return self.record_delay(elapsed(job.start, firing.instant) / self.context.net.ticks)
 
     @cfunc
@@ -858,6 +957,13 @@ class JobObserver(Observer):
         self.get_job(number).serial = self.n_created
         self.get_job(number).start = firing.instant
         self.get_job(number).is_measured = is_measured
+        self.get_job(number).row = self.n_started
+        if is_measured and self.keeps_rows:
+            size: Index = (self.n_started + 1) * sizeof(JobRow)
+            if size > len(self.rows):
+                PyByteArray_Resize(self.rows, 2 * size)
+            rows = cast(pointer[JobRow], PyByteArray_AS_STRING(self.rows))
+            rows[self.n_started] = JobRow(firing.time, NAN, NAN, -1, False)
         self.n_started += is_measured
         return number
 

@@ -192,7 +192,13 @@ cdef struct Job:  # a job, or one link in the list of a batch; see spn.kernels.j
     int64_t references  # by tokens and links
     Index member  # the job of a link; 0 in a job
     Index next  # the next link of the batch, or the next unused entry
+    Index row  # the number of measured jobs that started before it
     bint is_measured, has_finished
+
+cdef struct JobRow:  # a measured job; see spn.simulation.engines.jobs.JOB
+    double start, end, delay  # in seconds
+    int exit  # the transition by which it left, or -1
+    int has_arrived
 
 cdef struct JobToken:
     Index job  # a job, or the first link of a batch

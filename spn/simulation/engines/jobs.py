@@ -1,6 +1,7 @@
 """Reads the delays of jobs from the log of a trajectory."""
 
 import numpy as np
+from numpy.typing import NDArray
 
 from spn import kernels
 from spn.core.arrays import Floats
@@ -11,6 +12,13 @@ from spn.routes.jobs.rules import JobRules
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.limits import out_of_memory_error, too_many_jobs_error
 from spn.simulation.engines.protocol import Engine
+
+# The struct JobRow of spn/kernels/state.pxd. An unfinished job has the exit -1, and NaN for its end
+# and delay. A job that has left without arriving has taken another exit than the ends of its route.
+JOB = np.dtype(
+    [("start", "f8"), ("end", "f8"), ("delay", "f8"), ("exit", "i4"), ("has_arrived", "i4")]
+)
+JobRows = NDArray[np.void]
 
 
 def take_records(engine: Engine) -> tuple[bytes, bytes]:
@@ -24,7 +32,8 @@ class JobTracker:
     """Follows the jobs of one trajectory, which must not have fired yet.
 
     `rng` decides between the jobs that are equally likely to leave a place. With `counts_losses`, a
-    job that leaves by another exit has an infinite delay.
+    job that leaves by another exit has an infinite delay. With `keeps_rows`, no delays are returned
+    along the way, and :meth:`take_rows` gives all jobs at the end.
     """
 
     def __init__(
@@ -34,11 +43,14 @@ class JobTracker:
         engine: Engine,
         rng: np.random.Generator,
         counts_losses: bool = False,
+        *,
+        keeps_rows: bool = False,
     ) -> None:
         self._route = route
         self._engine = engine
         self._rng = rng
         self._counts_losses = counts_losses
+        self._keeps_rows = keeps_rows
         self._rules = JobRules(route, compiled)
         self.restart()
 
@@ -53,6 +65,12 @@ class JobTracker:
         except OverflowError:
             raise too_many_jobs_error() from None
         self._kernel.times_losses = self._counts_losses
+        self._kernel.keeps_rows = self._keeps_rows
+
+    @property
+    def drew(self) -> bool:
+        """Whether chance has decided which job leaves a place."""
+        return bool(self._kernel.has_drawn)
 
     def set_measuring(self, is_measuring: bool) -> None:
         """Say whether the jobs that start in the next records are measured."""
@@ -83,6 +101,10 @@ class JobTracker:
         except MemoryError:
             raise out_of_memory_error() from None
         return np.frombuffer(self._kernel.take_delays())
+
+    def take_rows(self) -> JobRows:
+        """End the trajectory, and return its measured jobs in order of their start."""
+        return np.frombuffer(self._kernel.take_rows(), dtype=JOB)
 
     def count_jobs(self) -> tuple[int, int]:
         """Return the numbers of jobs that have finished, and that have left by another exit."""
