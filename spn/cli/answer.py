@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from spn.core.display import ResultBlock
 from spn.core.formatting import join_names
-from spn.core.measure import Horizon, Passage, atoms
+from spn.core.measure import atoms, is_long_run
 from spn.core.model import Model, get_folded
 from spn.core.note import OVERRIDING_KINDS, Note, NoteKind
 from spn.core.result import Estimate, Result
@@ -35,15 +35,15 @@ def state_answer(result: Result, model: Model) -> Iterator[str]:
     if not names:
         return
     clauses = join_names(f"`{name}` is {values[name]}" for name in names)
-    is_long_run = not options.get("horizon") and _are_long_run(model, names)
-    if is_long_run:
+    are_long_run = not options.get("horizon") and _are_long_run(model, names)
+    if are_long_run:
         yield f"In the long run, {clauses}."
     else:
         yield f"The measure {clauses}."
     # A long-run throughput of 0 is a surprise unless its cause stands beside it.
     ends = list(_describe_ends(result, model))
     yield from ends
-    if ends and is_long_run:
+    if ends and are_long_run:
         yield (
             "Long-run values describe that end. To study the time before it, add --horizon TIME, "
             "or measure `E(time until CONDITION)`."
@@ -89,4 +89,4 @@ def _are_long_run(model: Model, names: Collection[str]) -> bool:
     if not all(name in bodies for name in names):
         return False
     used = [atom for name in names for atom in atoms(bodies[name])]
-    return bool(used) and not any(isinstance(atom, Horizon | Passage) for atom in used)
+    return bool(used) and all(map(is_long_run, used))

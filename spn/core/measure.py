@@ -7,7 +7,7 @@ here. Each atom is a ratio of rewards (``Reward``). Solvers compute the rewards,
 
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import field, replace
 from enum import StrEnum
 from itertools import starmap
 
@@ -192,6 +192,9 @@ class Passage(Atom):
         return self.reward is None and self.outcome is None
 
 
+Window = tuple[Exact, Exact]  # the start and the end of an interval, in seconds
+
+
 class Given(StrEnum):
     """The jobs that a delay is about: all that start, or those that reach the end."""
 
@@ -212,8 +215,10 @@ class Delay(Atom):
     If jobs can leave by another exit, a share or quantile needs ``given``. With ``"start"``, those
     jobs are infinitely late. With ``"end"``, they are left out, as they are from a mean.
 
-    A simulation sets ``has_horizon``, for the jobs that start within it. It then also replaces
-    :class:`Sojourn` by a delay with a ``place``, whose jobs are the stays of tokens there.
+    With ``has_horizon``, only the jobs count that start within the ``window``, or else within the
+    horizon of the simulation. A window includes its end, but its start only if that is 0.
+    :class:`Sojourn` then becomes a delay with a ``place`` instead of transitions, whose jobs are the
+    stays of tokens there.
     """
 
     starts: tuple[str, ...]
@@ -224,6 +229,7 @@ class Delay(Atom):
     has_horizon: bool = field(default=False, metadata=ADDED)
     place: str = field(default="", metadata=ADDED)
     given: Given | None = field(default=None, metadata=ADDED)
+    window: Window | None = field(default=None, metadata=ADDED)
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
 
     @property
@@ -249,6 +255,23 @@ class Delay(Atom):
     def describe_ends(self) -> str:
         """Return the words that follow "time from", such as "arrive to finish[*] or give_up"."""
         return f"{name_alternatives(self.starts)} to {name_alternatives(self.ends)}"
+
+
+def select_jobs(atom: Delay | Sojourn, window: Window | None = None) -> Delay:
+    """Restrict a delay to the jobs that start in a window, or by default within the horizon."""
+    if isinstance(atom, Sojourn):
+        atom = Delay((), (), place=atom.place, span=atom.span)
+    return replace(atom, has_horizon=True, window=window or atom.window)
+
+
+def has_window(atom: Node) -> bool:
+    """Return whether an atom is the delay of the jobs that start in a window of its own."""
+    return isinstance(atom, Delay) and atom.window is not None
+
+
+def is_long_run(atom: Node) -> bool:
+    """Return whether an atom refers neither to given times nor to a first passage."""
+    return not (isinstance(atom, Horizon | Passage) or has_window(atom))
 
 
 @reject_numbers
@@ -318,6 +341,8 @@ def expressions_in(atom: Node) -> tuple[Node, ...]:
             return (c, v)
         case Passage(condition=c, outcome=outcome):
             return (c,) if outcome is None else (c, outcome)
+        case Delay(place=place) if place:
+            return (Tokens(place),)
     return ()
 
 
@@ -437,11 +462,14 @@ class JobCount:
     is_longest: bool
     place: str
     counts_losses: bool = field(default=False, metadata=ADDED)
+    window: Window | None = field(default=None, metadata=ADDED)
 
 
 def count_jobs(delay: Delay) -> JobCount:
     """Return the reward by which the total of a delay over a horizon is divided."""
-    return JobCount(delay.starts, delay.ends, delay.is_longest, delay.place, delay.counts_losses)
+    return JobCount(
+        delay.starts, delay.ends, delay.is_longest, delay.place, delay.counts_losses, delay.window
+    )
 
 
 # The rewards that only a simulation can compute, by following each gradient.
@@ -550,16 +578,19 @@ def follows_gradients(measure: Measure) -> bool:
     return any(isinstance(atom, GradientAtom) for atom in atoms(body))
 
 
-def reject_gradient_measures(measures: Iterable[Measure]) -> list[Diagnostic]:
-    """Return a diagnostic for each measure that :func:`follows_gradients`."""
-    return [
-        Diagnostic(
-            code="E0623",
-            message=f"{m.name} follows single gradients, which needs an ordinary simulation",
-            span=m.span,
-        )
-        for m in filter(follows_gradients, measures)
-    ]
+def reject_simulated_measures(measures: Iterable[Measure]) -> list[Diagnostic]:
+    """Return a diagnostic for each measure that follows gradients, or the jobs of a window."""
+    problems = []
+    for m in measures:
+        if follows_gradients(m):
+            what = "single gradients"
+        elif any(map(has_window, atoms(m.compact.body))):
+            what = "the jobs that start in a window"
+        else:
+            continue
+        message = f"{m.name} follows {what}, which needs an ordinary simulation"
+        problems.append(Diagnostic(code="E0623", message=message, span=m.span))
+    return problems
 
 
 def atoms(body: Node) -> tuple[Atom, ...]:

@@ -14,7 +14,7 @@ from spn.core.expr.nodes import Exact, Node, Number
 from spn.core.formatting import join_names, number
 from spn.core.immutable import immutable
 from spn.core.keywords import list_names
-from spn.core.measure import Horizon, Passage, list_atoms
+from spn.core.measure import is_long_run, list_atoms
 from spn.core.model import Model
 from spn.core.net.folding import attach_folded
 from spn.core.net.model import Net, Timed, Transition, change_timed, count_nodes, timed_transitions
@@ -224,7 +224,7 @@ def _is_speed(row: Row) -> bool:
 def _explain_wide_intervals(model: Model) -> Note:
     terms = list_atoms(m.compact for m in model.measures)
     advice = "--horizon narrows them with common random numbers"
-    if any(is_quantile(x) or isinstance(x, Horizon | Passage) for x in terms):
+    if any(is_quantile(x) or not is_long_run(x) for x in terms):
         advice = "a smaller --precision narrows them"
     return Note(f"the intervals are wide because they compare independent simulations; {advice}")
 

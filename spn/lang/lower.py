@@ -19,6 +19,10 @@ from spn.core.measure import (
     Staleness,
     Throughput,
     Utilisation,
+    Window,
+    atoms,
+    map_atoms,
+    select_jobs,
 )
 from spn.core.net.folding import ReplicaClass
 from spn.core.net.model import Roles
@@ -297,7 +301,14 @@ class Lowering(Evaluator):
     def _transient(self, node: ast.Timed, frame: Frame) -> Node:
         start = None if node.start is None else self._constant(node.start, frame)
         end = self._constant(node.end, frame)
-        return Horizon(self._call(node.measure, frame), start, end, node.total, span=node.span)
+        measure = self._call(node.measure, frame)
+        if start is not None and isinstance(atoms(measure)[0], Delay | Sojourn):
+            return map_atoms(measure, lambda atom: self._select_jobs(atom, (start, end), node))
+        return Horizon(measure, start, end, node.total, span=node.span)
+
+    def _select_jobs(self, atom: Node, window: Window, node: ast.Timed) -> Node:
+        assert isinstance(atom, Delay | Sojourn)
+        return replace(select_jobs(atom, window), span=node.span)
 
     def _total_until(self, node: ast.TotalUntil, frame: Frame) -> Node:
         condition = self._tree(node.condition, frame)

@@ -37,14 +37,24 @@ PASSAGE_USAGE = (
 )
 
 
+def _is_delay(measure: ast.Call) -> bool:
+    """Return whether a measure is about the time that jobs take."""
+    is_sojourn = measure.function.text == "sojourn"
+    return is_sojourn or any(isinstance(a.value, ast.FromTo) for a in measure.arguments)
+
+
 def _describe_unless_rate(measure: ast.Call, scope: Scope) -> str:
     """Return what a measure is if it has no value at each instant, and otherwise ""."""
+    if _is_delay(measure):
+        return "the delay of a job"
+    if measure.function.text == "quantile":
+        return "a quantile"
     if len(measure.arguments) != 1:
         return ""
     (argument,) = measure.arguments
     if argument.given:
         return "an average over firings"
-    if isinstance(argument.value, ast.Until | ast.FromTo):
+    if isinstance(argument.value, ast.Until):
         return "a time until"
     if isinstance(argument.value, ast.Before):
         return "a probability with `before`"
@@ -87,7 +97,14 @@ class QueryChecker(Inference):
 
     def _infer_transient(self, node: ast.Timed, where: Context) -> Type | None:
         """Infer the type of a transient measure such as ``P(...) at 10 s``."""
-        if what := _describe_unless_rate(node.measure, self.scope):
+        if _is_delay(node.measure):
+            if node.start is None or node.total:
+                what = "total" if node.total else "value at an instant"
+                help = f"for the jobs that start in a window, write {excerpt(node.measure)} over 10 min..11 min"
+                message = f"the delay of a job has no {what}"
+                self.report.error("E0220", message, node.span, help=help)
+                return None
+        elif what := _describe_unless_rate(node.measure, self.scope):
             self.report.error(
                 "E0220",
                 f"{what} cannot be evaluated at a given time",

@@ -184,6 +184,8 @@ def _has_names(node: ast.Expr) -> bool:
 
 def check_query(atom: Special | Staleness, report: Report) -> None:
     """Check that times are non-negative and ordered, and quantile levels are in (0, 1)."""
+    if isinstance(atom, Delay) and atom.window:
+        _check_times(atom, *atom.window, report)
     match atom:
         case Horizon(start=start, end=end):
             _check_times(atom, start, end, report)
@@ -211,7 +213,7 @@ def check_query(atom: Special | Staleness, report: Report) -> None:
         )
 
 
-def _check_times(atom: Horizon, start: Exact | None, end: Exact, report: Report) -> None:
+def _check_times(atom: Special, start: Exact | None, end: Exact, report: Report) -> None:
     if not _is_time(end) or (start is not None and not _is_time(start)):
         report.error(
             "E0420",

@@ -94,9 +94,10 @@ def measured_elements(terms: Iterable[Reward], net: Net) -> Iterator[Element]:
                 roles = net.roles
                 yield from (("transition", t) for t in (*roles.update, *roles.local_update))
                 yield from (("transition", t) for t in roles.read)
-            case Delay(starts=starts, ends=ends):
-                yield from (("transition", t) for t in (*starts, *ends))
-                yield from (("place", name) for name in find_job_route(net, reward).places)
+            case Delay():
+                route = find_job_route(net, reward)
+                yield from (("transition", t) for t in (*route.starts, *route.ends))
+                yield from (("place", name) for name in route.places)
 
 
 def _is_only_compared(node: Node, place: str) -> bool:

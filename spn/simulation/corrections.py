@@ -17,12 +17,11 @@ from spn.core.immutable import immutable
 from spn.core.measure import (
     Delay,
     Given,
-    Horizon,
-    Passage,
     Sojourn,
     atoms,
     find_self_loop_measures,
     follows_gradients,
+    is_long_run,
     list_atoms,
     map_atoms,
 )
@@ -70,7 +69,7 @@ def _follows_tokens_or_queues(model: Model, result: Result) -> bool:
 def _is_simulated_long_run(model: Model, result: Result) -> bool:
     if result.seed is None or (result.provenance and result.provenance.options.get("horizon")):
         return False
-    return not all(isinstance(atom, Horizon | Passage) for atom in list_atoms(model.measures))
+    return any(map(is_long_run, list_atoms(model.measures)))
 
 
 def _may_miss_tail(model: Model, result: Result) -> bool:

@@ -177,10 +177,15 @@ class Record:
         self._sections += 1
         return self.sections.setdefault(self._sections - 1, {})
 
+    def find_shape(self) -> tuple[int, ...]:
+        """Return the shape of the rows of a stored replication in the next set, or () without any."""
+        first = next(iter(self.sections.get(self._sections, {}).values()), None)
+        return () if first is None else first.row.shape
+
     def find_group_size(self) -> int:
         """Return the rows of each stored replication in the next set, if it has several; else 0."""
-        first = next(iter(self.sections.get(self._sections, {}).values()), None)
-        return len(first.row) if first is not None and first.row.ndim > 1 else 0
+        shape = self.find_shape()
+        return shape[0] if len(shape) > 1 else 0
 
     def drop_later_work(self) -> None:
         """Forget the work of this estimator that it has not yet asked for.

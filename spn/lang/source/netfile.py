@@ -399,7 +399,13 @@ def _passage(atom: Passage | Delay, time: Dimension) -> ast.Expr:
             tuple(map(_name, names)) for names in (atom.starts, atom.ends, atom.list_given())
         )
         delay = ast.FromTo(starts, ends, op, bound, _SPAN, atom.is_longest, given)
-        return _statistic(atom.quantile, delay)
+        call = (
+            _call("sojourn", _name(atom.place)) if atom.place else _statistic(atom.quantile, delay)
+        )
+        if atom.window is None:
+            return call
+        first, last = (_value(x, time) for x in atom.window)
+        return ast.Timed(call, first, last, False, _SPAN)
     end = _condition(atom.condition)
     if atom.reward is not None:
         return ast.TotalUntil(_long_run_measure(atom.reward), end, _SPAN)

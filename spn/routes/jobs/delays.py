@@ -1,20 +1,28 @@
 """Validation of token delay measures, and their means by Little's law."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from spn.core.errors import Diagnostic
 from spn.core.expr.nodes import ONE, Atom, Binary, Call, Conditional, Node, Number, Unary
 from spn.core.expr.symbols import UnsupportedError, add_all
 from spn.core.formatting import join_names
-from spn.core.measure import Average, Delay, Sojourn, Throughput, atoms, list_atoms, map_atoms
+from spn.core.measure import (
+    Average,
+    Delay,
+    Sojourn,
+    Throughput,
+    atoms,
+    list_atoms,
+    map_atoms,
+    select_jobs,
+)
 from spn.core.model import Model
 from spn.core.net.model import Net
 from spn.core.net.names import list_statements, name_alternatives
 from spn.core.note import Note, NoteKind, format_share
 from spn.core.result import Result
 from spn.core.source import Span
-lazy from spn.routes.arcs import find_consumers, find_producers
 lazy from spn.routes.jobs.moves import JobMove
 lazy from spn.routes.jobs.order import check_order
 lazy from spn.routes.jobs.route import find_job_route
@@ -65,6 +73,12 @@ def list_delays(model: Model) -> list[Delay]:
     return list(dict.fromkeys(atom for atom in terms if isinstance(atom, Delay)))
 
 
+def span_windows(delays: Iterable[Delay]) -> tuple[float, float]:
+    """Return the first start and the last end of the windows of some delays, in seconds."""
+    starts, ends = zip(*(delay.window for delay in delays if delay.window), strict=True)
+    return float(min(starts)), float(max(ends))
+
+
 def find_quorum_measures(model: Model) -> list[str]:
     """Return the measures with a delay that starts at the fork of a quorum."""
     delays = {
@@ -83,7 +97,7 @@ def list_job_moves(model: Model) -> list[JobMove]:
 
 def describe_job_routes(model: Model) -> Iterator[str]:
     """Yield a sentence on the places that were taken to hold jobs, for each delay of a model."""
-    for delay in {(d.starts, d.ends): d for d in list_delays(model)}.values():
+    for delay in {(d.starts, d.ends): d for d in list_delays(model) if not d.place}.values():
         route = find_job_route(model.net, delay)
         if places := [place.name for place in route.list_places()]:
             text = f"From {delay.describe_ends()}, jobs pass through {join_names(places)}"
@@ -129,13 +143,7 @@ def bound_delays(model: Model) -> Model:
     """
 
     def bound(atom: Atom) -> Node:
-        if isinstance(atom, Sojourn):
-            starts, ends = (
-                tuple(find(model.net).get(atom.place, ()))
-                for find in (find_producers, find_consumers)
-            )
-            return Delay(starts, ends, has_horizon=True, place=atom.place, span=atom.span)
-        return replace(atom, has_horizon=True) if isinstance(atom, Delay) else atom
+        return select_jobs(atom) if isinstance(atom, Delay | Sojourn) else atom
 
     if not any(isinstance(atom, Delay | Sojourn) for atom in list_atoms(model.measures)):
         return model

@@ -11,6 +11,7 @@ from spn.core.graphs import find_reachable
 from spn.core.grouping import group_pairs
 from spn.core.measure import Delay
 from spn.core.net.model import Arc, ArcKind, Immediate, Net, Place, cached_by_net
+from spn.routes.arcs import find_consumers, find_producers
 from spn.routes.jobs.moves import JobMove, find_moves
 from spn.routes.jobs.places import JobGraph, find_job_places
 from spn.routes.jobs.quorums import find_quorums, spans_round
@@ -117,9 +118,10 @@ class JobRoute:
 class StayRoute(JobRoute):
     """The route of jobs that are the stays of tokens in one place."""
 
-    def __init__(
-        self, net: Net, starts: tuple[str, ...], ends: tuple[str, ...], place: str
-    ) -> None:
+    def __init__(self, net: Net, place: str) -> None:
+        starts, ends = (
+            tuple(find(net).get(place, ())) for find in (find_producers, find_consumers)
+        )
         super().__init__(net, starts, ends)
         self.places = {place}
         self.quorums = []
@@ -142,7 +144,7 @@ class StayRoute(JobRoute):
 
 
 def _create_route(net: Net, starts: tuple[str, ...], ends: tuple[str, ...], place: str) -> JobRoute:
-    return StayRoute(net, starts, ends, place) if place else JobRoute(net, starts, ends)
+    return StayRoute(net, place) if place else JobRoute(net, starts, ends)
 
 
 @cached_by_net

@@ -48,7 +48,8 @@ LONG_RUN = "long run"
 REPETITIONS = "repetitions"  # averages and delays over whole repetitions of a recording
 TIMES = "times"
 JOBS = "jobs"  # that start within a horizon
-# LONG_RUN, TIMES, JOBS, a first-passage condition, a quantile without its level, or a token delay.
+WINDOWS = "windows"  # the jobs that start in the windows which the measures name
+# One of these, a first-passage condition, a quantile without its level, or a token delay.
 MeasureKind = str | Node
 
 
@@ -75,7 +76,7 @@ def _atom_kind(atom: Node) -> MeasureKind:
         case Quantile():
             return replace(atom, level=0.5)  # all levels share one run
         case Delay(has_horizon=True):
-            return JOBS
+            return WINDOWS if atom.window else JOBS
         case Delay():
             given = atom.given if atom.counts_losses else None
             return replace(atom, quantile=None, within=None, given=given)

@@ -66,6 +66,10 @@ def _of_sweep(m: ErrorContext) -> Diagnostic | None:
 
 def _of_times(m: ErrorContext) -> Diagnostic | None:
     word = m.token.text
+    words = [token.text for token in m.before]
+    if word == "over" and "from" in words and words.count("(") > words.count(")"):
+        message = "the window of a delay follows the closing parenthesis"
+        return m.error("E0122", message, "write E(time from a to b) over 10 min..11 min")
     if m.token.kind == "word" and word in ("at", "over", "total"):
         return m.error(
             "E0122",
