@@ -45,6 +45,7 @@ from spn.simulation.estimators.transient import (
     LONG_RUN,
     REPETITIONS,
     TIMES,
+    WINDOWS,
     MeasureKind,
     NotPeriodicError,
     check_measures_supported,
@@ -60,7 +61,7 @@ from spn.structural.cyclic_counters import wrap_cyclic_counters
 from spn.structural.lint.checks import lint_built_model
 lazy from spn.simulation.checkpoint import open_checkpoint, read_seed
 lazy from spn.simulation.estimators.delays import TokenDelayEstimation
-lazy from spn.simulation.estimators.horizon_delays import HorizonDelayEstimation
+lazy from spn.simulation.estimators.horizon_delays import HorizonDelayEstimation, WindowEstimation
 lazy from spn.simulation.estimators.repetitions import RepeatedRecording, join_repeated
 lazy from spn.simulation.estimators.steady_quantiles import SteadyStateQuantiles
 lazy from spn.simulation.estimators.terminating import PassageEstimation, TransientEstimation
@@ -513,8 +514,8 @@ def _estimation_class(kind: MeasureKind, model: Model, until: object) -> type[Es
         return StalenessEstimation
     if kind == LONG_RUN and isinstance(until, ShortRuns):
         return ShortRunEstimation
-    if kind == JOBS:
-        return HorizonDelayEstimation
+    if kind in (JOBS, WINDOWS):
+        return HorizonDelayEstimation if kind == JOBS else WindowEstimation
     if isinstance(kind, str):
         return TransientEstimation if kind == TIMES else AverageEstimation
     if isinstance(kind, Quantile):

@@ -16,7 +16,7 @@ from spn.core.errors import (
     closest_match,
     make_error,
 )
-from spn.core.measure import reject_gradient_measures, reject_passage_rewards
+from spn.core.measure import reject_passage_rewards, reject_simulated_measures
 from spn.core.model import Model
 from spn.core.note import Note, NoteKind, merge_notes, note_undefined
 from spn.core.provenance import provenance
@@ -67,7 +67,7 @@ class Solver(ABC):
         An empty list is no guarantee: unboundedness, for example, shows only in :meth:`solve`.
         """
         model.net.unfold()
-        unsupported = reject_gradient_measures(model.measures)
+        unsupported = reject_simulated_measures(model.measures)
         if not self.passage_rewards:
             unsupported += reject_passage_rewards(model.measures)
         return check_independence(model) or unsupported or self._check(model)
