@@ -33,6 +33,7 @@ lazy from spn.sgd.prediction.run import predict
 lazy from spn.sgd.reading.read import read_profile
 lazy from spn.simulation import simulate
 lazy from spn.simulation.history import History, path
+lazy from spn.simulation.job_table import JobTable, jobs
 lazy from spn.solvers import Simulation, solve
 lazy from spn.solvers.verification.prove import Proofs, prove
 lazy from spn.statespace.states import States
@@ -60,6 +61,7 @@ __all__ = [
     "Estimate",
     "Fit",
     "History",
+    "JobTable",
     "Measure",
     "Model",
     "ModelError",
@@ -92,6 +94,7 @@ __all__ = [
     "export",
     "fit",
     "histogram",
+    "jobs",
     "load",
     "parse",
     "path",

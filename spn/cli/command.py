@@ -49,7 +49,7 @@ lazy from spn.routes.jobs.delays import describe_job_routes
 lazy from spn.simulation.executors import cluster
 lazy from spn.viz.output import output_format, output_kind, save
 
-OUTPUTS = ("output", "plot", "draw", "trajectory")  # the fields that name output files
+OUTPUTS = ("output", "plot", "draw", "trajectory", "jobs")  # the fields that name output files
 INPUTS = ("file", "files", "params", "measured", "validate", "cluster", "path")
 
 

@@ -22,10 +22,11 @@ lazy from spn.core.result import record_to_json
 lazy from spn.experiments.per_worker import per_worker
 lazy from spn.simulation import simulate
 lazy from spn.simulation.history import Written, path, write_path
+lazy from spn.simulation.job_table import jobs
 lazy from spn.simulation.splitting import splitting
 lazy from spn.simulation.timeline import FURTHEST, write_timeline
 lazy from spn.solvers.auto.preview import Preview
-lazy from spn.viz.output import IMAGE_FORMATS
+lazy from spn.viz.output import IMAGE_FORMATS, check_job_format, save
 lazy from spn.viz.plot import plot
 
 SPLITTING_OPTIONS = {"splitting", "levels"}
@@ -46,6 +47,7 @@ class Simulate(AnalysisCommand):
       spn simulate net.spn --seed 1 --precision 0.5% --for steps
       spn simulate sgd/async_ps.spn -p slowest=2 --per-worker
       spn simulate net.spn --horizon "10 s" --path timeline.json
+      spn simulate net.spn --horizon "8 h" --jobs jobs.csv
     """
 
     file: ModelFile
@@ -62,8 +64,17 @@ class Simulate(AnalysisCommand):
             "--path",
         ),
     ] = None
+    jobs: Annotated[
+        str | None,
+        option(
+            "Write each job's start, end, delay and exit (.csv); --for selects a delay.", "FILE"
+        ),
+    ] = None
 
     def output_kind(self, path: Path) -> OutputKind | None:
+        if self.jobs:
+            self.reject("with --jobs", "output", "trajectory")
+            check_job_format(path)
         if not self.trajectory:
             return super().output_kind(path)
         self.reject("with --path", "output")
@@ -80,7 +91,9 @@ class Simulate(AnalysisCommand):
         try:
             return self._simulate(options)
         except UnknownOptionError as error:  # each kind of simulation has options of its own
-            if self.trajectory or self.histogram:
+            if self.jobs:
+                kind = "with --jobs"
+            elif self.trajectory or self.histogram:
                 kind = "with --path" if self.trajectory else "with --histogram"
             elif given & SPLITTING_OPTIONS:
                 kind = "with rare-event splitting"
@@ -96,6 +109,8 @@ class Simulate(AnalysisCommand):
         if self.max_seconds:
             options["max_seconds"] = math.ceil(100 * budget.remaining()) / 100
         with budget.suspended():  # The simulator keeps time itself, and returns partial results.
+            if self.jobs:
+                return self._write_jobs(model, self.jobs, options)
             if self.trajectory:
                 return self._write_run(model, self.trajectory, options)
             options["progress"] = status.on_simulation
@@ -128,6 +143,19 @@ class Simulate(AnalysisCommand):
             )
             blocks.append(Table((Column("event"), *(Column(n, Align.RIGHT) for n in names)), rows))
         return self.present(result, [model], blocks=blocks)
+
+    def _write_jobs(self, model: Model, file: str, options: dict[str, Any]) -> int:
+        self.reject("with --jobs", "histogram", "per_worker", "precision", "checkpoint", "verbose")
+        options.pop("precise_for", None)
+        table = jobs(model, of=self.precise_for, **options)
+        status.finishing = True
+        save(table, file)
+        if self.json:
+            print_json({"path": file} | table.summarise())
+        else:
+            print_blocks(table.describe())
+            print_note(f"wrote {file}")
+        return exit_code(converged=table.complete, interrupted=False)
 
     def _write_run(self, model: Model, file: str, options: dict[str, Any]) -> int:
         self.reject(

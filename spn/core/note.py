@@ -45,6 +45,7 @@ class NoteKind(StrEnum):
     OTHER_EXITS = auto()  # A delay is that of only those jobs that reach its end.
     UNFINISHED_JOBS = auto()  # Some jobs that start within the horizon never end.
     REPLAY = auto()  # The result holds for the recordings that the net replays.
+    NO_JOBS = auto()  # A delay is undefined, since no job starts in its time, or none arrives.
     DISCARDS = auto()  # Some gradients are never applied.
     UNDEFINED = auto()  # Some measures have no value, as after a division by zero.
     ROUGH_INTERVAL = auto()  # An interval is wide, or its measure seldom varied.
@@ -181,7 +182,12 @@ def separate_point_notes(notes: Iterable[Note], points: Set[str]) -> tuple[list[
 
     Each point is computed as a measure of its own, whose name would mean nothing to the reader.
     """
-    kinds = NoteKind.UNDEFINED, NoteKind.ROUGH_INTERVAL, NoteKind.UNRELIABLE_INTERVAL
+    kinds = (
+        NoteKind.UNDEFINED,
+        NoteKind.NO_JOBS,
+        NoteKind.ROUGH_INTERVAL,
+        NoteKind.UNRELIABLE_INTERVAL,
+    )
     general = []
     on_points = []
     for note in notes:

@@ -47,6 +47,10 @@ _SIGNATURES = (
     (OutputKind.RESULT, rb"[^\n]*\bmeasure,value,half_width,low,high,"),
     (OutputKind.RESULT, rb'\{\n  ".*("half_width": [^\n]*\n +"low"|\n  "growing_places"): '),
     (OutputKind.RESULT, rb'\{\n  "summary": .*\n  "over": '),
+    (
+        OutputKind.RESULT,
+        rb'run,start,end,delay,exit,outcome\n|\{\n  "subject": .*\n  "unfinished": ',
+    ),
     (OutputKind.RESULT, rb"% Compile this file alone, or \\input"),
     (OutputKind.PICTURE, rb'<svg [^>]*class="spn-net'),
     (OutputKind.PICTURE, rb"% \\usepackage.*\\definecolor\{spn"),

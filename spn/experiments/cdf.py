@@ -16,7 +16,7 @@ from spn.core.expr.nodes import Node, exact
 from spn.core.formatting import number
 from spn.core.measure import Delay, Given, Measure, Passage
 from spn.core.model import validate_model
-from spn.core.note import GROWTH_KINDS
+from spn.core.note import GROWTH_KINDS, NoteKind
 from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, split_result
 from spn.experiments.histogram import assert_sums_to_one
@@ -52,7 +52,8 @@ def cdf(
     model : Model or path
         The model.
     of : str
-        A delay such as ``"time from push to update"``, or ``"time until #queue == 0"``.
+        A delay such as ``"time from push to update"``, or ``"time until #queue == 0"``. A delay
+        may end in a window, such as ``over 10 min..11 min``.
     until : float, optional
         Last time in seconds; by default beyond the 99th percentile, and such that the times are
         round numbers. They are shown in the unit of the model's first measure that is a time.
@@ -116,7 +117,9 @@ def cdf(
     result = _remove_dips(merge_point_notes(result, list(times)))
     result = replace(result, measures={name: _clip(e) for name, e in result.measures.items()})
     beyond = _find_remainder(result)
-    period = result.name_horizon(model.unitless) if isinstance(query, Delay) else ""
+    period = (
+        result.name_horizon(model.unitless) if isinstance(query, Delay) and not query.window else ""
+    )
     table = split_result(
         result, "probability", {name: {"time": float(t)} for name, t in times.items()}
     )
@@ -177,7 +180,7 @@ def _choose_end(query: Delay | Passage, text: str, evaluate: Callable[..., Resul
         if 0 < result[text] < math.inf:
             return 1.1 * result[text]
         for note in result.notes:
-            if note.kind in GROWTH_KINDS and text in note.measures:
+            if note.kind in (*GROWTH_KINDS, NoteKind.NO_JOBS) and text in note.measures:
                 message = f"the {text} has no distribution: {note.message}"
                 raise make_error(AnalysisError, "E0628", message)
     message = f"the {text} is almost always 0 or infinite"

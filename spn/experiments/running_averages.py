@@ -1,4 +1,4 @@
-"""Curves over time for measures that have no value at an instant, such as a utilisation or a delay."""
+"""Curves over time for measures that have no value at an instant, such as a utilisation."""
 
 from collections.abc import Sequence
 from dataclasses import replace

@@ -6,15 +6,17 @@ from contextlib import suppress
 from dataclasses import replace
 from fractions import Fraction
 from functools import partial
+from itertools import pairwise
 from numbers import Real
 from operator import add
-from typing import Any
+from typing import Any, cast
 
 from spn.core import budget
 from spn.core.errors import (
     AnalysisError,
     LimitExceededError,
     NotApplicableError,
+    OpenQuestionError,
     make_error,
     require,
     suggest,
@@ -31,17 +33,23 @@ from spn.core.expr.nodes import (
     rebuild_expression,
     walk,
 )
+from spn.core.failures import attribute_errors
 from spn.core.formatting import common_unit, join_names, number, with_unit
 from spn.core.keywords import list_names
 from spn.core.measure import (
     STALENESS,
     Average,
+    Delay,
     Horizon,
     Measure,
     Passage,
+    Sojourn,
     Throughput,
+    Window,
     atoms,
     list_atoms,
+    map_atoms,
+    select_jobs,
 )
 from spn.core.model import Model, validate_model, with_default_measures
 from spn.core.note import Note, NoteKind, merge_notes, separate_point_notes
@@ -56,6 +64,7 @@ from spn.solvers import CTMCSolver, Simulation, solve
 from spn.solvers.auto.methods import AUTO
 
 PRECISION = 0.02  # of the largest value of a curve
+DELAY_PRECISION = 0.05  # Each point of a delay rests on the few jobs of its own interval.
 POINTS = 41
 MAX_POINTS = 2_000
 
@@ -75,6 +84,7 @@ def transient(
 
     Each ``P``, ``E`` and ``throughput`` in a measure is evaluated at each time. In a measure that
     names a time T, as ``… at T``, ``… total over 0 s..T`` and ``P(time until … > T)`` do, T varies.
+    A delay, such as ``E(time from a to b)``, is that of the jobs that start since the previous time.
 
     Parameters
     ----------
@@ -85,14 +95,14 @@ def transient(
     of : str or sequence of str, optional
         Names of measures, or expressions such as ``"P(#up > 0)"``. By default, all measures that
         have a value at a time. Quotients of results are included only on request, because most of
-        them apply Little's law, which holds only in the long run.
-        A measure without a value at a time, such as a utilisation or a delay, can also be named.
+        them apply Little's law, which holds only in the long run. So is ``sojourn``.
+        A measure without a value at a time, such as a utilisation, can also be named.
         All named measures are then simulated from 0 up to each ``horizon``, in at least 200 runs.
     points : int, optional
         Number of equally spaced times, including 0 and `until`. The default is 41, or 10 horizons.
     method, **options
         As for :func:`spn.solve`. In a simulation, ``precision`` (default 0.02) is relative to the
-        largest value of each curve, and each interval holds for its own time. By default, ±0.001 is
+        largest value of each curve (0.05 for delays), and each interval holds for its own time. By default, ±0.001 is
         also accepted for probabilities and token counts.
 
     Returns
@@ -125,15 +135,41 @@ def transient(
         table = average_up_to(model, named, until, points, method=method, **options)
         return replace(table, units={"horizon": choose_time_unit(model, until)})
     measures = _select_measures(model, of)
+    others = [m for m in measures if not _is_delay(m)]
+    if of is None and 0 < len(others) < len(measures):
+        # A delay that cannot be computed, as by an exact method, must not stop the other curves.
+        try:
+            return _tabulate(model, measures, until, points, method, options, is_default=True)
+        except (AnalysisError, OpenQuestionError) as error:
+            if not attribute_errors(error.diagnostics, filter(_is_delay, measures)):
+                raise
+            measures = others
+    return _tabulate(model, measures, until, points, method, options, is_default=of is None)
+
+
+def _tabulate(
+    model: Model,
+    measures: Sequence[Measure],
+    until: float,
+    points: int | None,
+    method: str,
+    options: Mapping[str, Any],
+    *,
+    is_default: bool,
+) -> ResultTable:
+    """Compute the curves of some measures."""
+    options = dict(options)
     points = points or POINTS
     step = exact(float(until)) / (points - 1)
     times = [k * step for k in range(points)]
     unit, factor = common_unit([until], NUMBER if model.unitless else TIME)
     labels = [with_unit(number(float(t) / factor), unit) for t in times]
-    curves = {m.name: [f"{m.name} at {label}" for label in labels] for m in measures}
+    # No interval ends at time 0, so a delay has no value there.
+    curves = {m.name: [f"{m.name} at {x}" for x in labels[_is_delay(m) :]] for m in measures}
     if method in (AUTO, Simulation.name):
         # The foot of a curve is a rare event, for which the checks of convergence would wait.
-        # They therefore apply to the sum of each curve, which gets the name of its measure.
+        # They therefore apply to the sum of each curve, or to the delay of all jobs, which gets the
+        # name of its measure.
         options["precise_for"] = list(curves)
         if "replications" not in options or options.keys() & {"precision", "absolute"}:
             options["until"] = partial(_is_precise, measures, curves, dict(options))
@@ -141,8 +177,12 @@ def transient(
     def evaluate(window: Exact) -> Result:
         timed: list[Measure] = []
         for m in measures:
-            bodies = [_at_time(m.body, t, window) for t in times]
-            timed.append(replace(m, body=chain(add, bodies[1:])))
+            if _is_delay(m):
+                bodies = [_in_window(m.body, interval) for interval in pairwise(times)]
+                timed.append(replace(m, body=_in_window(m.body, (times[0], times[-1]))))
+            else:
+                bodies = [_at_time(m.body, t, window) for t in times]
+                timed.append(replace(m, body=chain(add, bodies[1:])))
             timed += [
                 replace(m, name=n, body=b) for n, b in zip(curves[m.name], bodies, strict=True)
             ]
@@ -150,9 +190,13 @@ def transient(
         return solve(timed_model, method, **options).require_all_measures()
 
     notes = []
-    if of is None and (omitted := [m.name for m in model.measures if m.name not in curves]):
+    if is_default and (omitted := [m.name for m in model.measures if m.name not in curves]):
         notes.append(
             Note(f"not evaluated over time: {join_names(omitted)}", measures=tuple(omitted))
+        )
+    if any(map(_is_delay, measures)):
+        notes.append(
+            Note(f"delays are those of the jobs that start in the {labels[1]} before each time")
         )
     result = None
     has_rates = any(_is_rate(atom) for atom in list_atoms(measures))
@@ -166,9 +210,12 @@ def transient(
     result = merge_point_notes(result, [name for curve in curves.values() for name in curve])
     coordinate = "time_" if "time" in curves else "time"
     rows = []
-    for k, t in enumerate(times):
-        estimates = {name: result.measures[curve[k]] for name, curve in curves.items()}
-        rows.append(Row({coordinate: float(t)}, replace(result, measures=estimates, classes=())))
+    for k, t in enumerate(times, -points):  # All curves end at the last time.
+        estimates = {name: result.measures[x[k]] for name, x in curves.items() if -k <= len(x)}
+        if estimates:
+            rows.append(
+                Row({coordinate: float(t)}, replace(result, measures=estimates, classes=()))
+            )
     return ResultTable(
         rows=tuple(rows),
         units={coordinate: (unit, factor)},
@@ -204,7 +251,11 @@ def merge_point_notes(result: Result, points: Sequence[str]) -> Result:
     """Replace the simulator's notes on single points, of which the foot of a curve gets dozens."""
     notes, on_points = separate_point_notes(result.notes, set(points))
     for note in on_points:
-        if note.kind is NoteKind.UNDEFINED:
+        if note.kind is NoteKind.NO_JOBS:
+            notes.append(
+                Note("a delay is undefined where no job starts, or none arrives", note.kind)
+            )
+        elif note.kind is NoteKind.UNDEFINED:
             message = "some values are undefined, for example by a division by zero"
             notes.append(Note(message, NoteKind.UNDEFINED))
         else:
@@ -250,6 +301,8 @@ def has_curve(measure: Measure, model: Model) -> bool:
     A measure with its own time must stand alone or as a complement. In a measure such as
     ``(E(#up) total over 0 s..T) / T``, the second T is a number that could not follow the first.
     """
+    if _is_delay(measure):
+        return True
     body = measure.body
     if isinstance(body, Binary) and body.op is BinaryOp.SUB and body.left == ONE:
         body = body.right
@@ -263,9 +316,23 @@ def has_curve(measure: Measure, model: Model) -> bool:
     return all(isinstance(a, Throughput) or (isinstance(a, Average) and not a.given) for a in terms)
 
 
+def _is_delay(measure: Measure) -> bool:
+    """Return whether a measure consists of the delays of jobs, and does not compare windows."""
+    terms = atoms(measure.body)
+    windows = {atom.window if isinstance(atom, Delay) else None for atom in terms}
+    return len(windows) == 1 and all(isinstance(atom, Delay | Sojourn) for atom in terms)
+
+
+def _in_window(body: Node, window: Window) -> Node:
+    """Return a measure of delays for the jobs that start in a window."""
+    return map_atoms(body, lambda atom: select_jobs(cast("Delay | Sojourn", atom), window))
+
+
 def _is_quotient(body: Node) -> bool:
     return any(
-        isinstance(n, Binary) and n.op is BinaryOp.DIV and atoms(n.right) for n in walk(body)
+        isinstance(n, Sojourn)
+        or (isinstance(n, Binary) and n.op is BinaryOp.DIV and atoms(n.right))
+        for n in walk(body)
     )
 
 
@@ -308,6 +375,8 @@ def _is_precise(
         height = max((abs(e.value) for e in points), default=0.0)
         if options.keys() & {"precision", "absolute"}:
             target = max((options.get("precision") or 0) * height, options.get("absolute") or 0)
+        elif _is_delay(m):
+            target = max(DELAY_PRECISION * height, NEAR_ZERO * (m.dimension == NUMBER))
         elif m.dimension == NUMBER and not any(map(_is_rate, atoms(m.body))):
             target = max(PRECISION * height, NEAR_ZERO)
         else:

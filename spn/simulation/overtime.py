@@ -46,11 +46,12 @@ class Follower:
     """
 
     def __init__(
-        self, delays: list[Delay], simulator: Simulator, engine: Engine, rng: np.random.Generator
+        self, delays: list[Delay], simulator: Simulator, engine: Engine, seed: int
     ) -> None:
         self.delays = delays
+        self.rng = np.random.default_rng(seed)
         route = find_job_route(simulator.net, delays[0])
-        self.tracker = JobTracker(route, simulator.compiled, engine, rng, keeps_rows=True)
+        self.tracker = JobTracker(route, simulator.compiled, engine, self.rng, keeps_rows=True)
         # Without other exits, a job that has missed all limits is late, however it ends.
         limits = [math.inf if x.within is None else float(x.within) for x in delays]
         self.patience = math.inf if route.list_exits() else max(limits)
@@ -139,7 +140,6 @@ class FollowedRuns:
     followers: dict[tuple[object, ...], Follower]
     averages: Floats
     end: FinalState
-    rng: np.random.Generator
 
 
 class JobReplicator:
@@ -173,9 +173,12 @@ class JobReplicator:
     def follow(self, engine: Engine) -> FollowedRuns:
         """Run the trajectories of one replication."""
         initial = engine.snapshot()
-        # The state of the replication's random numbers seeds those of the observers.
-        rng = np.random.default_rng(zlib.crc32(repr(initial.rest).encode()))
-        by_route = {key: Follower(x, self.simulator, engine, rng) for key, x in self.routes.items()}
+        # The state of the replication's random numbers seeds those of the observers. Each route has
+        # its own, so that its jobs do not depend on which others are followed.
+        by_route = {
+            key: Follower(x, self.simulator, engine, zlib.crc32(repr((initial.rest, key)).encode()))
+            for key, x in self.routes.items()
+        }
         followers = list(by_route.values())
         totals = self._run_trajectory(engine, followers)
         controls = [read_controls(engine)]
@@ -195,7 +198,7 @@ class JobReplicator:
             earlier_firings=firings,
             controls=sum_controls(controls),
         )
-        return FollowedRuns(by_route, totals / (self.horizon - self.start) / self.repeats, end, rng)
+        return FollowedRuns(by_route, totals / (self.horizon - self.start) / self.repeats, end)
 
     def observe(self, runs: FollowedRuns) -> list[tuple[Floats, list[float]]]:
         """Return the observations and the tallies of each cohort."""
@@ -213,7 +216,7 @@ class JobReplicator:
             head = [*(total / self.repeats for total in totals), *tallies]
             row[begin : begin + len(head)] = head
             if n_kept := min(cohort.n_kept, len(times)):
-                kept = runs.rng.choice(len(times), n_kept, replace=False)
+                kept = runs.followers[cohort.route].rng.choice(len(times), n_kept, replace=False)
                 row[begin + len(head) : begin + len(head) + n_kept] = times[kept]
             begin += cohort.width
         return row

@@ -8,6 +8,7 @@ from itertools import chain
 from spn.core.result_table import ResultTable
 from spn.viz.chart import Axis, Chart
 from spn.viz.plot import format_edges, table_charts
+from spn.viz.tails import list_tail_charts
 
 HEADROOM = 0.05  # of the range of the values, as matplotlib leaves by default
 
@@ -47,6 +48,20 @@ def share_axes(tables: Sequence[ResultTable], titles: Sequence[str]) -> tuple[Ch
         heights.append(0.0)  # Bars, and curves whose own axes start at zero, keep that baseline.
     y_axis = _span(charts[0].y, heights)
     x_axis = charts[0].x if is_binned else _span(charts[0].x, [x for s in series for x in s.x])
+    return tuple(replace(chart, x=x_axis, y=y_axis) for chart in charts)
+
+
+def share_tails(tables: Sequence[ResultTable], titles: Sequence[str]) -> tuple[Chart, ...]:
+    """Chart the tails of those tables that are distributions of a time, on equal axes."""
+    charts = [
+        replace(chart, title=f"{title}: {chart.title}" if tables[1:] else chart.title)
+        for table, title in zip(tables, titles, strict=True)
+        for chart in list_tail_charts(_convert_units(table, tables[0]))
+    ]
+    if not charts:
+        return ()
+    x_axis = _span(charts[0].x, [x for chart in charts for s in chart.series for x in s.x])
+    y_axis = min((chart.y for chart in charts), key=lambda axis: axis.low or 0.0)
     return tuple(replace(chart, x=x_axis, y=y_axis) for chart in charts)
 
 

@@ -12,6 +12,7 @@ from spn.core.result import Result
 from spn.io.loading import ModelSource, load_if_path
 lazy from spn.core.result_table import ResultTable
 lazy from spn.sgd.prediction.report.result import Prediction
+lazy from spn.simulation.job_table import JobTable
 lazy from spn.viz.html import page
 lazy from spn.viz.plot import plot
 lazy from spn.viz.report import build_prediction_report, build_report
@@ -36,13 +37,20 @@ def output_format(path: StrPath, *, plottable: bool = True) -> str:
     return suffix
 
 
+def check_job_format(path: StrPath) -> None:
+    """Raise ModelError unless a file can hold a table of jobs."""
+    if Path(path).suffix.lower() not in (".csv", ".json"):
+        message = f"cannot write a table of jobs as {path}"
+        raise make_error(ModelError, "E0913", message, help="formats: csv, json")
+
+
 def output_kind(path: StrPath) -> OutputKind:
     """Return the kind of file that a result becomes under a name."""
     return _KINDS[output_format(path)]
 
 
 def save(
-    result: Result | ResultTable,
+    result: Result | ResultTable | JobTable,
     path: StrPath,
     *,
     models: Sequence[ModelSource] = (),
@@ -53,11 +61,11 @@ def save(
 
     Parameters
     ----------
-    result : Result or ResultTable
+    result : Result, ResultTable or JobTable
         What to write.
     path : str or path-like
         Ends in ``.json``, ``.csv``, ``.txt``, ``.md``, ``.tex`` or ``.html``; for a table also
-        ``.svg``, ``.png`` or ``.pdf``.
+        ``.svg``, ``.png`` or ``.pdf``. Jobs are written only as ``.csv`` or ``.json``.
     models : sequence of Model or path, optional
         Models whose diagram, parameters and source a report includes.
     command : str, optional
@@ -77,6 +85,8 @@ def save(
     >>> spn.save(result, "queue.json")
     """
     form = output_format(path, plottable=isinstance(result, ResultTable))
+    if not isinstance(result, (Result, ResultTable)):
+        check_job_format(path)
     with forcing(force):
         check_output(path, _KINDS[form])
     match form:
@@ -85,6 +95,7 @@ def save(
             plot(result, path, force=force)
             return
         case "html":
+            assert isinstance(result, (Result, ResultTable))
             text = _format_report(result, models, command)
         case "json":
             text = format_json(result.to_dict()) + "\n"

@@ -36,7 +36,7 @@ from spn.core.arrays import Flags, Floats
 from spn.core.errors import AnalysisError, make_error, suggest
 from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.files import StrPath
-from spn.core.formatting import common_unit, label_with_unit, number
+from spn.core.formatting import common_unit, label_with_unit, number, with_unit
 from spn.core.immutable import immutable
 from spn.core.keywords import list_names
 from spn.core.outputs import forcing, write
@@ -52,6 +52,7 @@ from spn.viz.comparison import (
     mark_optima,
 )
 from spn.viz.diagram.draw import choose_format
+from spn.viz.tails import PERCENTILES, list_tail_charts, mark_percentile, tail_chart
 lazy from spn.sgd.prediction.report.result import Prediction
 lazy from spn.simulation.history import History
 lazy from spn.traces.fitting.censored import kaplan_meier
@@ -146,7 +147,8 @@ def plot(  # noqa: PLR0913 (one keyword for each option)
     value are dotted vertical lines. A coordinate that is not numeric gives a bar chart.
     Without `x`, `y` and `measured`, a prediction or a plan gives the
     chart that its command writes, a comparison of models over two parameters gives a map of the best
-    one, and a comparison with ``staleness=True`` also gives the distributions. The axes use the
+    one, and a comparison with ``staleness=True`` also gives the distributions. The distribution of a
+    time also gives its tail on a logarithmic axis, unless `ax` is a single axes. The axes use the
     display units of the printed table.
 
     Parameters
@@ -196,6 +198,8 @@ def plot(  # noqa: PLR0913 (one keyword for each option)
             charts = table_charts(table, x, names, measured)
         else:
             charts = _default_charts(table)
+            if isinstance(ax, Axes) and list_tail_charts(table):  # Only the distribution has room.
+                charts = charts[:1]
         if not table.details.get("same_job", True):
             title = f"{title}\nThe models run different jobs.".strip()
         if table.interrupted or not table.complete:
@@ -217,15 +221,15 @@ def _default_charts(table: ResultTable) -> tuple[Chart, ...]:
 
     A prediction gets the first chart of its command, unless it varies the bandwidth and not the
     workers. Other tables get their maps of the best model or else `table_charts`, followed by any
-    distributions of staleness.
+    tail of a time and distributions of staleness.
     """
     if "bins" in table.details and table.rows:
-        return (_histogram_chart(table),)
+        return _histogram_chart(table), *list_tail_charts(table)
     is_over_bandwidth = "bandwidth" in table.varying and "workers" not in table.varying
     if isinstance(table, Prediction) and not is_over_bandwidth:
         return tuple(list_charts(table) or table_charts(table, "mechanism", ["steps"]))[:1]
     main = list_maps(table) or table_charts(table)
-    return (*main, *list_staleness_charts(table))
+    return (*main, *list_tail_charts(table), *list_staleness_charts(table))
 
 
 def _plot_on_axes(charts: tuple[Chart, ...], title: str, ax: Axes | Iterable[Axes]) -> Plot:
@@ -521,8 +525,8 @@ def fit_charts(
     cdf: Callable[[Any], Any],
     quantile: Callable[[Any], Any],
     censored: Flags | None = None,
-) -> tuple[Chart, Chart]:
-    """Build a CDF plot and a Q-Q plot of a fitted distribution.
+) -> tuple[Chart, ...]:
+    """Build a CDF plot and a Q-Q plot of a fitted distribution, and a plot of its tail.
 
     ``durations`` is a non-empty sample in seconds; ``cdf`` and ``quantile`` are vectorised. The
     Q-Q plot has a pointwise 95 % band and at most 1000 points, including both tails. Axes are
@@ -540,10 +544,26 @@ def fit_charts(
     name, factor = common_unit([np.median(data)], TIME)
     positive = data[data > 0]
     log = bool(len(positive) and data[-1] > LOG_SCALE_RATIO * positive[0])
+    distribution = _cdf_chart(data, cut, levels, cdf, name, factor, log)
     return (
-        _cdf_chart(data, cut, levels, cdf, name, factor, log),
+        distribution,
         _quantile_chart(data[~cut], levels, quantile, name, factor, log),
+        _fit_tail_chart(distribution, data[~cut] / factor, levels, name),
     )
+
+
+def _fit_tail_chart(distribution: Chart, data: Floats, levels: Floats, unit: str) -> Chart:
+    """Chart the complement of a CDF plot, with the percentiles that have any `data` above them."""
+    steps, fitted = (replace(s, y=tuple(1 - y for y in s.y)) for s in distribution.series)
+    # The last step falls to 0, for which the axis has no room.
+    heights = (y if y > 0 else previous for previous, y in pairwise((1.0, *steps.y)))
+    ends = fitted.x[0], fitted.x[-1]
+    marks = (
+        mark_percentile(p, with_unit(f"= {number(data[k], ROUGH_DIGITS)}", unit), *ends)
+        for p in PERCENTILES
+        if (k := np.searchsorted(levels, p / 100 - 1e-12)) < len(data) - 1
+    )
+    return tail_chart([replace(steps, y=tuple(heights)), fitted, *marks], distribution.x)
 
 
 def _cdf_chart(

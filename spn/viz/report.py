@@ -23,6 +23,7 @@ from spn.viz.diagram.draw import Drawing, draw
 from spn.viz.document import Block, Document, Folded, Net, Prose, Section, Verbatim
 from spn.viz.plot import table_charts
 from spn.viz.prediction import list_charts, list_sections
+from spn.viz.tails import list_tail_charts
 lazy from spn.viz.diagram.schedule import MAX_SHOWN, align_schedules
 
 MAX_OPEN_ROWS = 40  # longer tables start collapsed
@@ -45,7 +46,7 @@ def build_report(
     table = result if isinstance(result, ResultTable) else ResultTable(rows=(Row({}, result),))
     if charts is None:
         measures = table_charts(table) if table.varying else ()
-        charts = (*measures, *list_staleness_charts(table))
+        charts = (*measures, *list_tail_charts(table), *list_staleness_charts(table))
     blocks = result.blocks(verbose=True) if verbose else result.document_blocks()
     content = [_to_block(block) for block in blocks]
     lead: tuple[Block, ...] = ()

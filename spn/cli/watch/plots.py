@@ -37,7 +37,7 @@ from spn.routes.jobs.delays import is_mean
 from spn.routes.jobs.route import find_job_route
 from spn.sgd.comparison.run import compare
 from spn.simulation.history import path
-from spn.viz.common_axes import choose_common_bins, share_axes
+from spn.viz.common_axes import choose_common_bins, share_axes, share_tails
 from spn.viz.diagram.arms import declares_arms, index_statements
 from spn.viz.plot import Plot, table_charts
 
@@ -133,7 +133,7 @@ def plot_each_model(task: Task, report: Report) -> Panel:
     for k, (revision, (_, flags)) in enumerate(zip(task.revisions, tabulated, strict=True), 1):
         output = "-o", f"plot{k if names[1:] else ''}.svg"
         commands.append(format_call("solve", [revision], *flags, *format_options(task), *output))
-    charts = share_axes(tables, names)
+    charts = *share_axes(tables, names), *share_tails(tables, names)
     blocks = *charts, *list_caveats(*_name_own_notes(tables, names))
     return Panel(blocks=blocks, figure=Plot(charts), command="; ".join(commands))
 
@@ -209,7 +209,7 @@ def list_distributions(model: Model) -> dict[str, str]:
     subjects = {}
     for measure in model.measures:
         match atoms(measure.body):
-            case [Delay() as delay]:
+            case [Delay(place="") as delay]:
                 subjects[measure.name] = _write_delay(model, delay)
             case [Sojourn(place=place)]:
                 entries = _write_names(model, list_neighbours(model, place, ArcKind.OUTPUT))
@@ -233,7 +233,9 @@ def _write_delay(model: Model, delay: Delay) -> str:
     has_exits = is_mean(delay) and find_job_route(model.net, delay).list_exits()
     sides = delay.starts, delay.ends, delay.ends if has_exits else delay.list_given()
     starts, ends, given = (" or ".join(_write_names(model, names)) for names in sides)
-    return f"time from {starts} to {ends}{given and f' | {given}'}"
+    times = (with_unit(repr(float(x)), "" if model.unitless else "s") for x in delay.window or ())
+    window = "..".join(times)
+    return f"time from {starts} to {ends}{given and f' | {given}'}{window and f' over {window}'}"
 
 
 def _write_names(model: Model, transitions: Sequence[str]) -> list[str]:

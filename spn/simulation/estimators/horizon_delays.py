@@ -320,7 +320,7 @@ class HorizonDelayEstimation(AverageEstimation):
         if sample.random:
             reason += f" in any of {sample.replications:,} runs"
         names = self._list_measures(cohort)
-        return Note(f"{', '.join(names)}: undefined, since {reason}", NoteKind.UNDEFINED, names)
+        return Note(f"{', '.join(names)}: undefined, since {reason}", NoteKind.NO_JOBS, names)
 
 
 class WindowEstimation(HorizonDelayEstimation):

@@ -9,6 +9,7 @@ that runs one replication, so that it can be sent to another process. That funct
 final state, and a row of the sample: the weight 1, followed by the value of each query.
 """
 
+import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
@@ -128,7 +129,10 @@ def mean_of(model: Model, of: str | Operators, form: str = "E({})") -> Operators
             "only a model written in the model language reads expressions",
             help=help,
         )
-    return model.text_definition.parse_measure(form.format(of)).body
+    # The window of a delay stands outside the statistic.
+    match = re.fullmatch(r"(\s*(?:longest\s+)?time\s+from\s.*?)(\sover\s.*\.\..*)", of)
+    inside, window = match.groups() if match else (of, "")
+    return model.text_definition.parse_measure(form.format(inside) + window).body
 
 
 def check_measures_supported(model: Model) -> Iterator[Diagnostic]:
