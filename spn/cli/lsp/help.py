@@ -39,7 +39,8 @@ CLAUSES = {
     "memory": "preemption policy: restart, resume or repeat; `resume in p` keeps a token's clock in p",
     "speed": "the rate at which clocks run, evaluated in every marking",
     "scaled": "a factor on the work, read when it is drawn",
-    "over": "a transfer over these links; in a measure, the interval to average over",
+    "over": "a transfer over these links; in a measure, the interval to average over, or in which "
+    "the jobs of a delay start",
     "share": "weight of a transfer on its links",
     "cap": "largest rate of a transfer",
     "latency": "delay before a transfer",

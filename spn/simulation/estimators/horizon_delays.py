@@ -17,14 +17,18 @@ import numpy as np
 
 from spn.core.arrays import Floats
 from spn.core.expr.dimensions import NUMBER, TIME
+from spn.core.expr.nodes import places_of
 from spn.core.formatting import quantity
 from spn.core.grouping import group_pairs
-from spn.core.measure import Delay, JobCount, Reward, count_jobs
+from spn.core.measure import Delay, FiringRate, JobCount, Reward, count_jobs
 from spn.core.model import Model
+from spn.core.net.model import timed_transitions
 from spn.core.net.names import name_alternatives
 from spn.core.note import Note, NoteKind
 from spn.core.result import Result
+from spn.routes.arcs import find_producers
 from spn.routes.jobs.delays import label_mean_delays, list_delays, note_exits, span_windows
+from spn.routes.jobs.route import find_job_route
 from spn.routes.open_questions import require_given
 from spn.simulation.control import Control
 from spn.simulation.engines.protocol import Engine
@@ -56,6 +60,7 @@ from spn.simulation.overtime import TALLIES, Cohort, JobReplicator, endless_jobs
 from spn.simulation.record import FinalState, Replication
 from spn.simulation.remote import run_replication
 from spn.simulation.streams import EngineChoice, Simulator
+from spn.structural.replicas.fusion import is_persistent
 
 # Delays from which quantiles are estimated. A run can have 100,000 replications. Long trajectories
 # keep one in THINNING, which loses little since successive delays are correlated.
@@ -122,9 +127,14 @@ class HorizonDelayEstimation(AverageEstimation):
         trial = self.simulator.trajectory(0)
         trial.run(FIRST_BATCH, horizon)
         observed: dict[JobCount, Floats] = {}
-        if any(map(_keeps_delays, self._cohorts)) or not self.simulator.drew(trial, 0):
+        is_determined = self._has_only_harmless_ties()
+        if (
+            is_determined
+            or any(map(_keeps_delays, self._cohorts))
+            or not self.simulator.drew(trial, 0)
+        ):
             first, observed = self._run_pilot(pilot)
-            if not (first.drew or self._has_random_order):
+            if (is_determined or not first.drew) and not self._has_random_order:
                 self._only_run = observed
                 return self._repeat_only_run(first, pilot)
         # The reference engine is so slow that its set-up does not matter.
@@ -138,6 +148,24 @@ class HorizonDelayEstimation(AverageEstimation):
         task = partial(JobReplicator, cohorts=self._cohorts, start=start, horizon=horizon)
         sample = self._replicate(task, repeats, horizon - start)
         return replace(sample, warm_up=start) if isinstance(sample, Sample) else sample
+
+    def _has_only_harmless_ties(self) -> bool:
+        """Return whether chance only orders simultaneous firings, and no measure depends on that.
+
+        Without conflicts, the times of all firings are the same in any order. The jobs are too,
+        unless they come into one place by several transitions.
+        """
+        net = self.model.net
+        timed = list(timed_transitions(net))
+        if any(t.distribution.variance() for t in timed) or not is_persistent(net):
+            return False
+        routes = (find_job_route(net, cohort.delays[0]) for cohort in self._cohorts)
+        producers = find_producers(net)
+        return not (
+            any(t.transfer or t.timer or places_of(t.speed * t.scale) for t in timed)
+            or any(len(producers.get(place, ())) > 1 for x in routes for place in x.places)
+            or any(isinstance(x, FiringRate) and places_of(x.value) for x in self._averages)
+        )
 
     def _run_pilot(self, pilot: JobReplicator) -> tuple[Replication, dict[JobCount, Floats]]:
         """Return the first trajectory, and all observations of each cohort in it."""
