@@ -17,6 +17,7 @@ from spn.core.errors import (
     LimitExceededError,
     NotApplicableError,
     OpenQuestionError,
+    RunInterruptedError,
     make_error,
     require,
     suggest,
@@ -33,7 +34,6 @@ from spn.core.expr.nodes import (
     rebuild_expression,
     walk,
 )
-from spn.core.failures import attribute_errors
 from spn.core.formatting import common_unit, join_names, number, with_unit
 from spn.core.keywords import list_names
 from spn.core.measure import (
@@ -140,9 +140,9 @@ def transient(
         # A delay that cannot be computed, as by an exact method, must not stop the other curves.
         try:
             return _tabulate(model, measures, until, points, method, options, is_default=True)
-        except (AnalysisError, OpenQuestionError) as error:
-            if not attribute_errors(error.diagnostics, filter(_is_delay, measures)):
-                raise
+        except RunInterruptedError, budget.TimeLimitError:
+            raise
+        except AnalysisError, OpenQuestionError:
             measures = others
     return _tabulate(model, measures, until, points, method, options, is_default=of is None)
 

@@ -157,10 +157,10 @@ class JobTable(Tabular):
         dimension = NUMBER if self.unitless else TIME
         first, last = (quantity(x, dimension) for x in self.window)
         runs = "run" if self.replications == 1 else f"{self.replications:,} runs"
-        fates = join_names(f"{summary[x]:,} {x}" for x in OUTCOMES if summary[x])
+        fates = [f"{summary[x]:,} {x}" for x in OUTCOMES if summary[x]]
         yield (
             f"In the first {runs} with seed {self.seed}, {count(len(self), 'job')} started "
-            f"between {first} and {last}{fates and f': {fates}'}."
+            f"between {first} and {last}{f': {join_names(fates)}' if fates else ''}."
         )
         if summary["mean"] is not None:
             yield (
@@ -212,7 +212,7 @@ def jobs(  # noqa: PLR0913 (one keyword for each option)
     warmup: float | None = None,
     replications: int = 1,
     max_seconds: float = 60.0,
-    max_firings: float = 1e9,
+    max_firings: float = 1e8,
     engine: EngineChoice = "auto",
 ) -> JobTable:
     """Simulate a net, and list every job that starts within a horizon.
@@ -275,6 +275,7 @@ def jobs(  # noqa: PLR0913 (one keyword for each option)
     delay = replace(delays[0], quantile=None, within=None, is_longest=False, given=None)
     _check_route(model, delay)
     control = Control(n_jobs=1, max_seconds=max_seconds, max_firings=max_firings)
+    control.replication_allowance = max_firings
     simulator = Simulator(model.net, (), seed, control, engine)
     # The other delays of the model can change the algorithm of its simulation.
     others = (x for x in _list_delays(model.measures) if bool(x.window) == bool(delay.window))
@@ -284,6 +285,7 @@ def jobs(  # noqa: PLR0913 (one keyword for each option)
     runs = []
     while len(runs) < replications and not recorder.is_stopped:
         runs += recorder.follow(simulator.trajectory(len(runs))).followers[cohort.route].runs
+        control.replication_allowance = control.remaining_firings()
     columns = {name: np.concatenate([run[name] for run in runs]) for name in COLUMNS[1:5]}
     has_arrived = np.concatenate([run["has_arrived"] for run in runs])
     outcomes = np.where(has_arrived, FINISHED, np.where(columns["exit"] < 0, UNFINISHED, LOST))

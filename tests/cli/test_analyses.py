@@ -130,3 +130,19 @@ def test_the_exit_code_says_whether_a_requirement_can_be_met(spn, limit, code, s
     done = spn("compare", "mm1k.spn", "--over", "room=1..4", "--require", f"rate >= {limit}")
     assert done.code == code
     assert sentence in " ".join(done.out.split())
+
+
+def test_simulate_writes_the_jobs_behind_a_result(spn):
+    options = "mm1k.spn --horizon 100 --seed 1 --replications 5"
+    summary = run_json(spn, f"simulate {options} --jobs jobs.csv")
+    delays = [float(row["delay"]) for row in csv.DictReader(Path("jobs.csv").read_text().split())]
+    reported = run_json(spn, f"simulate {options}")["measures"]["delay"]["value"]
+    assert sum(delays) / len(delays) == pytest.approx(reported) == summary["mean"]
+    assert "first 5 runs with seed 1" in spn("simulate", *options.split(), "--jobs", "jobs.csv").out
+
+
+@pytest.mark.parametrize("file", ["own.csv", "4"])
+def test_jobs_replace_no_file_of_the_user(spn, file):
+    Path(file).write_text("start,end\n")
+    assert spn("simulate", "mm1k.spn", "--horizon", "10", "--jobs", file).code != 0
+    assert Path(file).read_text() == "start,end\n"

@@ -123,7 +123,7 @@ def test_quantiles_of_a_sample_of_the_distribution_itself_lie_on_the_diagonal() 
 
     distribution = Exponential(rate=10.0)
     levels = (np.arange(100) + 0.5) / 100
-    _, quantiles = fit_charts(
+    _, quantiles, _ = fit_charts(
         distribution.quantile(levels).tolist(), distribution.cdf, distribution.quantile
     )
     points = next(s for s in quantiles.series if s.kind == "points")
@@ -139,7 +139,7 @@ def test_fit_charts_use_the_kaplan_meier_estimate() -> None:
     cut = x > limit
     x = np.minimum(x, limit)
     truth = stats.expon(scale=10)
-    cdfs, quantiles = fit_charts(x, truth.cdf, truth.ppf, cut)
+    cdfs, quantiles, _ = fit_charts(x, truth.cdf, truth.ppf, cut)
     expected = stats.ecdf(stats.CensoredData.right_censored(x, cut)).cdf
     steps = cdfs.series[0]
     assert steps.y == pytest.approx(expected.evaluate(steps.x))

@@ -178,11 +178,14 @@ class HorizonDelayEstimation(AverageEstimation):
             self._has_random_order = any(x.tracker.drew for x in runs.followers.values())
             return pilot.summarise(runs, found), runs.end
 
+        self.control.replication_allowance = self.control.remaining_firings()
         try:
             first = run_replication(self.simulator, replicate, 0)
         except KeyboardInterrupt:
             self.control.interrupt()
             first = None
+        finally:
+            self.control.replication_allowance = math.inf
         if first is None:
             raise no_estimate_error(self.control)
         return first, observed
@@ -272,7 +275,9 @@ class HorizonDelayEstimation(AverageEstimation):
                 self._unobserved += [] if counts.any() else [cohort]
             if cohort.count.is_longest:
                 counts = np.full(len(columns), sample.replications // len(columns))
-            if self._only_run is None:
+            if cohort in self._unobserved:
+                self._pooled[cohort.count] = []
+            elif self._only_run is None:
                 self._pooled[cohort.count] = _thin_replications(counts, columns[:, TALLIES:])
             else:
                 self._pooled[cohort.count] = [self._only_run[cohort.count]]
@@ -290,8 +295,7 @@ class HorizonDelayEstimation(AverageEstimation):
             self.assessment.unseen.pop(name, None)
         for measure, delay, level in list_quantiles(self.model.measures):
             pooled = self._pooled[count_jobs(delay)]
-            is_unobserved = any(x.count == count_jobs(delay) for x in self._unobserved)
-            if is_unobserved or not any(map(len, pooled)):
+            if not any(map(len, pooled)):
                 continue
             overtime = self._overtimes[count_jobs(delay)]
             is_known = delay.counts_losses and (

@@ -37,6 +37,7 @@ RULES: tuple[Callable[[ErrorContext], Diagnostic | None], ...] = (
     notation.diagnose_unclosed_text,
     notation.diagnose_semicolon,
     notation.diagnose_comment,
+    queries.diagnose_inner_window,
     notation.diagnose_unclosed_bracket,
     notation.diagnose_marks,
     notation.diagnose_conditional,

@@ -20,6 +20,16 @@ def diagnose_query(m: ErrorContext) -> Diagnostic | None:
     return rule(m) if rule is not None else None
 
 
+def diagnose_inner_window(m: ErrorContext) -> Diagnostic | None:
+    """Diagnose ``E(time from a to b over 1 s..2 s)``."""
+    words = [token.text for token in m.before]
+    is_inside = ("time", "from") in pairwise(words) and words.count("(") > words.count(")")
+    if m.token.text != "over" or not is_inside:
+        return None
+    message = "the window of a delay follows the closing parenthesis"
+    return m.error("E0122", message, "write E(time from a to b) over 10 min..11 min")
+
+
 def _of_property(m: ErrorContext) -> Diagnostic | None:
     if len(m.before) == 2 and "COLON" in m.expected:
         actual = f", not `{m.token.text}`" if m.token.text else ""
@@ -66,10 +76,6 @@ def _of_sweep(m: ErrorContext) -> Diagnostic | None:
 
 def _of_times(m: ErrorContext) -> Diagnostic | None:
     word = m.token.text
-    words = [token.text for token in m.before]
-    if word == "over" and "from" in words and words.count("(") > words.count(")"):
-        message = "the window of a delay follows the closing parenthesis"
-        return m.error("E0122", message, "write E(time from a to b) over 10 min..11 min")
     if m.token.kind == "word" and word in ("at", "over", "total"):
         return m.error(
             "E0122",
