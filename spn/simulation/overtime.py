@@ -11,8 +11,9 @@ from collections.abc import Sequence
 from functools import cached_property
 
 import numpy as np
+from numpy.typing import NDArray
 
-from spn.core.arrays import Flags, Floats, Ints
+from spn.core.arrays import Flags, Floats
 from spn.core.errors import AnalysisError, SpnError, make_error
 from spn.core.expr.symbols import UnsupportedError
 from spn.core.grouping import group_pairs
@@ -21,7 +22,7 @@ from spn.core.measure import Delay, JobCount
 from spn.routes.jobs.delays import explain_ambiguity
 from spn.routes.jobs.route import find_job_route
 from spn.simulation.engines.compiled import LOGGED_FIRINGS
-from spn.simulation.engines.jobs import JobRows, JobTracker, take_records
+from spn.simulation.engines.jobs import JOB, JobRows, JobTracker, take_records
 from spn.simulation.engines.protocol import Engine, StopReason
 from spn.simulation.estimators.delay_quantiles import total_delays
 from spn.simulation.record import FinalState, read_controls, sum_controls
@@ -66,14 +67,11 @@ class Follower:
             raise AnalysisError(*(explain_ambiguity(x, error) for x in self.delays)) from None
 
     @cached_property
-    def columns(self) -> tuple[Floats, Floats, Flags, Ints]:
+    def columns(self) -> tuple[Floats, Floats, Flags, NDArray[np.int32]]:
         """The start, delay, arrival and trajectory of all jobs, once the replication has ended."""
-        starts, delays, arrivals = (
-            np.concatenate([run[name] for run in self.runs])
-            for name in ("start", "delay", "has_arrived")
-        )
-        numbers = np.repeat(np.arange(len(self.runs)), list(map(len, self.runs)))
-        return starts, delays, arrivals > 0, numbers
+        rows = self.runs[0] if len(self.runs) == 1 else np.frombuffer(b"".join(self.runs), JOB)
+        numbers = np.repeat(np.arange(len(self.runs), dtype=np.int32), list(map(len, self.runs)))
+        return rows["start"], rows["delay"].copy(), rows["has_arrived"] > 0, numbers
 
 
 @immutable()

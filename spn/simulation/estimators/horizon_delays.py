@@ -11,6 +11,7 @@ import math
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import cached_property, partial
+from statistics import median
 from typing import Any
 
 import numpy as np
@@ -25,7 +26,7 @@ from spn.core.model import Model
 from spn.core.net.model import timed_transitions
 from spn.core.net.names import name_alternatives
 from spn.core.note import Note, NoteKind
-from spn.core.result import Result
+from spn.core.result import RecurrentClass, Result
 from spn.routes.arcs import find_producers
 from spn.routes.jobs.delays import label_mean_delays, list_delays, note_exits, span_windows
 from spn.routes.jobs.route import find_job_route
@@ -123,7 +124,6 @@ class HorizonDelayEstimation(AverageEstimation):
             f"jobs that start from {start:g} s to {horizon:g} s, by independent replications"
         )
         pilot = JobReplicator(self.simulator, self._cohorts, start, horizon)
-        self._use_controls()
         trial = self.simulator.trajectory(0)
         trial.run(FIRST_BATCH, horizon)
         observed: dict[JobCount, Floats] = {}
@@ -137,6 +137,7 @@ class HorizonDelayEstimation(AverageEstimation):
             if (is_determined or not first.drew) and not self._has_random_order:
                 self._only_run = observed
                 return self._repeat_only_run(first, pilot)
+        self._use_controls()
         # The reference engine is so slow that its set-up does not matter.
         most = (
             1
@@ -219,7 +220,7 @@ class HorizonDelayEstimation(AverageEstimation):
         sized = [x.count for x in self._cohorts if _keeps_delays(x) and not x.count.is_longest]
         if not sized:
             return
-        n_jobs = repeats * sum(len(observed[count]) for count in sized) // len(sized)
+        n_jobs = repeats * round(median(len(observed[count]) for count in sized))
         limit = max(min(KEPT_PER_TRAJECTORY * repeats, KEPT_PER_GROUP), n_jobs // THINNING)
         if self.options.replications:
             limit = max(limit, KEPT_IN_ALL * repeats // self.options.replications // len(sized))
@@ -319,6 +320,10 @@ class HorizonDelayEstimation(AverageEstimation):
         for measure, delay, level in list_quantiles(self.model.measures):
             if n_jobs := sum(map(len, self._pooled[count_jobs(delay)])):
                 yield measure.name, level, n_jobs, KEPT_IN_ALL
+
+    def _classes(self, sample: Outcome) -> tuple[RecurrentClass, ...]:
+        """Return none, without first grouping rows that hold many kept delays."""
+        return ()
 
     def _notes(self, sample: Outcome) -> Iterator[Note]:
         assert isinstance(sample, Sample)
