@@ -25,6 +25,7 @@ from spn.core.measure import Delay, FiringRate, JobCount, Reward, count_jobs
 from spn.core.model import Model
 from spn.core.net.model import timed_transitions
 from spn.core.net.names import name_alternatives
+from spn.core.net.replays import find_cursors
 from spn.core.note import Note, NoteKind
 from spn.core.result import RecurrentClass, Result
 from spn.routes.arcs import find_producers
@@ -53,6 +54,7 @@ from spn.simulation.estimators.delays import MAX_KEPT
 from spn.simulation.estimators.groups import divide_replications, fill_group
 from spn.simulation.estimators.intervals import Interval, unobserved_probability_bound
 from spn.simulation.estimators.quantiles import evaluate_at_quantile, spanning_interval
+from spn.simulation.estimators.repetitions import has_random_delays
 from spn.simulation.estimators.report import record_options
 from spn.simulation.estimators.samples import Outcome, Sample
 from spn.simulation.estimators.stopping import STOP, Decision
@@ -157,13 +159,17 @@ class HorizonDelayEstimation(AverageEstimation):
         unless they come into one place by several transitions.
         """
         net = self.model.net
-        timed = list(timed_transitions(net))
-        if any(t.distribution.variance() for t in timed) or not is_persistent(net):
+        if has_random_delays(net) or not is_persistent(net):
             return False
+        cursors = find_cursors(net).values()  # Transitions that share one compete for its rows.
         routes = (find_job_route(net, cohort.delays[0]) for cohort in self._cohorts)
         producers = find_producers(net)
         return not (
-            any(t.transfer or t.timer or places_of(t.speed * t.scale) for t in timed)
+            len(set(cursors)) < len(cursors)
+            or any(
+                t.transfer or t.timer or places_of(t.speed * t.scale)
+                for t in timed_transitions(net)
+            )
             or any(len(producers.get(place, ())) > 1 for x in routes for place in x.places)
             or any(isinstance(x, FiringRate) and places_of(x.value) for x in self._averages)
         )
