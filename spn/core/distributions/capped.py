@@ -50,7 +50,7 @@ class Truncated(Distribution):
     family: ClassVar[str] = "truncated"
 
     def __post_init__(self) -> None:
-        assign(self, sample_size=leaves(self.whole)[0].distribution.sample_size)
+        assign(self, sample_size=leaves(self.whole)[0].distribution.sample_size, lost_order="")
 
     @cached_property
     def _mass(self) -> float:

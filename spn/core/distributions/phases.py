@@ -48,7 +48,7 @@ class Phases(Distribution):
         if (self.examples < 0).any() or not (self.examples.sum(axis=1) > 0).all():
             raise ValueError("every step of phases needs durations that add up to more than 0")
         require_no_replay(self.total)
-        assign(self, sample_size=self.total.sample_size)
+        assign(self, sample_size=self.total.sample_size, lost_order="")
 
     @cached_property
     def elapsed(self) -> Floats:

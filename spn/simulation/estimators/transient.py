@@ -9,6 +9,7 @@ that runs one replication, so that it can be sent to another process. That funct
 final state, and a row of the sample: the weight 1, followed by the value of each query.
 """
 
+import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
@@ -48,7 +49,8 @@ LONG_RUN = "long run"
 REPETITIONS = "repetitions"  # averages and delays over whole repetitions of a recording
 TIMES = "times"
 JOBS = "jobs"  # that start within a horizon
-# LONG_RUN, TIMES, JOBS, a first-passage condition, a quantile without its level, or a token delay.
+WINDOWS = "windows"  # the jobs that start in the windows which the measures name
+# One of these, a first-passage condition, a quantile without its level, or a token delay.
 MeasureKind = str | Node
 
 
@@ -75,7 +77,7 @@ def _atom_kind(atom: Node) -> MeasureKind:
         case Quantile():
             return replace(atom, level=0.5)  # all levels share one run
         case Delay(has_horizon=True):
-            return JOBS
+            return WINDOWS if atom.window else JOBS
         case Delay():
             given = atom.given if atom.counts_losses else None
             return replace(atom, quantile=None, within=None, given=given)
@@ -127,7 +129,10 @@ def mean_of(model: Model, of: str | Operators, form: str = "E({})") -> Operators
             "only a model written in the model language reads expressions",
             help=help,
         )
-    return model.text_definition.parse_measure(form.format(of)).body
+    # The window of a delay stands outside the statistic.
+    match = re.fullmatch(r"(\s*(?:longest\s+)?time\s+from\s.*?)(\sover\s.*\.\..*)", of)
+    inside, window = match.groups() if match else (of, "")
+    return model.text_definition.parse_measure(form.format(inside) + window).body
 
 
 def check_measures_supported(model: Model) -> Iterator[Diagnostic]:
