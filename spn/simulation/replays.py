@@ -9,7 +9,7 @@ from spn.core.net.names import name_arrays
 from spn.core.net.replays import Use, group_by_table, list_replays
 from spn.core.note import Note, NoteKind
 from spn.core.result import Result
-from spn.simulation.estimators.repetitions import has_random_delays
+from spn.simulation.determinacy import has_random_delays
 from spn.structural.replicas.fusion import is_persistent
 
 

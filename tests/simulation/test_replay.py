@@ -322,3 +322,25 @@ def test_bundled_workers_replay_their_steps(tmp_path):
         solve(f'empirical("{path.as_posix()}")')
     assert solve(f'empirical("{path.as_posix()}", draws = independent)').converged
     assert solve(f'replay("{path.as_posix()}")').converged
+
+
+@pytest.mark.parametrize("engine", ["compiled", "python"])
+@pytest.mark.parametrize("seed", range(12))
+def test_every_job_has_the_delay_of_the_recursion(tmp_path, seed, engine):
+    """Coarse times make arrivals, starts and ends coincide, and some services take no time."""
+    rng = np.random.default_rng(seed)
+    workers, step = int(rng.integers(1, 9)), int(rng.choice([1, 100, 1000]))
+    times, services = (x // step * step for x in make_log(150, seed, 900 * workers))
+    write_log(tmp_path, times, services)
+    waits = list_waits(times, services, workers)
+    model = load(tmp_path, workers=workers)
+    for name, expected in (("mean", waits), ("quick", waits + services)):
+        table = spn.jobs(model, times[-1] / 1000, of=name, seed=seed, engine=engine)
+        assert table["start"] == pytest.approx(times / 1000)
+        assert table["delay"] == pytest.approx(expected / 1000)
+
+
+def test_random_order_is_not_taken_for_certain(tmp_path):
+    write_log(tmp_path, *make_log(300, 15))
+    result = spn.solve(load(tmp_path, QUEUE.replace("fifo", "random")), seed=1, precision=0.05)
+    assert result.measures["p99"].error > 0

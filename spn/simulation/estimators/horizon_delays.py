@@ -18,21 +18,18 @@ import numpy as np
 
 from spn.core.arrays import Floats
 from spn.core.expr.dimensions import NUMBER, TIME
-from spn.core.expr.nodes import places_of
 from spn.core.formatting import quantity
 from spn.core.grouping import group_pairs
-from spn.core.measure import Delay, FiringRate, JobCount, Reward, count_jobs
+from spn.core.measure import Delay, JobCount, Reward, count_jobs
 from spn.core.model import Model
-from spn.core.net.model import timed_transitions
 from spn.core.net.names import name_alternatives
-from spn.core.net.replays import find_cursors
 from spn.core.note import Note, NoteKind
 from spn.core.result import RecurrentClass, Result
-from spn.routes.arcs import find_producers
 from spn.routes.jobs.delays import label_mean_delays, list_delays, note_exits, span_windows
 from spn.routes.jobs.route import find_job_route
 from spn.routes.open_questions import require_given
 from spn.simulation.control import Control
+from spn.simulation.determinacy import has_only_harmless_ties
 from spn.simulation.engines.protocol import Engine
 from spn.simulation.estimators.averages import AverageEstimation
 from spn.simulation.estimators.base import StoppingRule, no_estimate_error
@@ -54,7 +51,6 @@ from spn.simulation.estimators.delays import MAX_KEPT
 from spn.simulation.estimators.groups import divide_replications, fill_group
 from spn.simulation.estimators.intervals import Interval, unobserved_probability_bound
 from spn.simulation.estimators.quantiles import evaluate_at_quantile, spanning_interval
-from spn.simulation.estimators.repetitions import has_random_delays
 from spn.simulation.estimators.report import record_options
 from spn.simulation.estimators.samples import Outcome, Sample
 from spn.simulation.estimators.stopping import STOP, Decision
@@ -63,7 +59,6 @@ from spn.simulation.overtime import TALLIES, Cohort, JobReplicator, endless_jobs
 from spn.simulation.record import FinalState, Replication
 from spn.simulation.remote import run_replication
 from spn.simulation.streams import EngineChoice, Simulator
-from spn.structural.replicas.fusion import is_persistent
 
 # Delays from which quantiles are estimated. A run can have 100,000 replications. Long trajectories
 # keep one in THINNING, which loses little since successive delays are correlated.
@@ -129,7 +124,8 @@ class HorizonDelayEstimation(AverageEstimation):
         trial = self.simulator.trajectory(0)
         trial.run(FIRST_BATCH, horizon)
         observed: dict[JobCount, Floats] = {}
-        is_determined = self._has_only_harmless_ties()
+        routes = [find_job_route(self.model.net, cohort.delays[0]) for cohort in self._cohorts]
+        is_determined = has_only_harmless_ties(self.model.net, routes, self._averages)
         if (
             is_determined
             or any(map(_keeps_delays, self._cohorts))
@@ -151,28 +147,6 @@ class HorizonDelayEstimation(AverageEstimation):
         task = partial(JobReplicator, cohorts=self._cohorts, start=start, horizon=horizon)
         sample = self._replicate(task, repeats, horizon - start)
         return replace(sample, warm_up=start) if isinstance(sample, Sample) else sample
-
-    def _has_only_harmless_ties(self) -> bool:
-        """Return whether chance only orders simultaneous firings, and no measure depends on that.
-
-        Without conflicts, the times of all firings are the same in any order. The jobs are too,
-        unless they come into one place by several transitions.
-        """
-        net = self.model.net
-        if has_random_delays(net) or not is_persistent(net):
-            return False
-        cursors = find_cursors(net).values()  # Transitions that share one compete for its rows.
-        routes = (find_job_route(net, cohort.delays[0]) for cohort in self._cohorts)
-        producers = find_producers(net)
-        return not (
-            len(set(cursors)) < len(cursors)
-            or any(
-                t.transfer or t.timer or places_of(t.speed * t.scale)
-                for t in timed_transitions(net)
-            )
-            or any(len(producers.get(place, ())) > 1 for x in routes for place in x.places)
-            or any(isinstance(x, FiringRate) and places_of(x.value) for x in self._averages)
-        )
 
     def _run_pilot(self, pilot: JobReplicator) -> tuple[Replication, dict[JobCount, Floats]]:
         """Return the first trajectory, and all observations of each cohort in it."""

@@ -16,16 +16,12 @@ import numpy as np
 
 from spn.core.arrays import Floats
 from spn.core.compiled.dependency import reads
-from spn.core.distributions.deterministic import Deterministic
-from spn.core.distributions.leaves import leaves
-from spn.core.distributions.replay import get_replay
-from spn.core.expr.nodes import ONE
 from spn.core.expr.symbols import UnsupportedError
 from spn.core.immutable import immutable
-from spn.core.measure import Delay, FiringRate, follows_gradients
+from spn.core.measure import Delay, follows_gradients
 from spn.core.model import Model
 from spn.core.net.components import list_expressions
-from spn.core.net.model import ArcKind, Net, Timed, index_timed_transitions
+from spn.core.net.model import ArcKind, index_timed_transitions
 from spn.core.net.replays import list_cursors, list_replays
 from spn.core.note import Note, NoteKind, note_undefined
 from spn.core.provenance import provenance
@@ -35,6 +31,7 @@ from spn.routes.jobs.delays import label_mean_delays, note_exits
 from spn.routes.jobs.route import find_job_route
 from spn.routes.open_questions import require_given
 from spn.simulation.control import Control, SimulationStoppedError
+from spn.simulation.determinacy import has_only_harmless_ties, has_random_delays, is_random
 from spn.simulation.engines.compiled import LOGGED_FIRINGS, CompiledTrajectory
 from spn.simulation.engines.jobs import JobTracker, take_records
 from spn.simulation.engines.protocol import Counter, StopReason
@@ -77,18 +74,6 @@ MAX_KEPT = 2**23  # delays from which a quantile is estimated, in 64 MiB
 # A queue grows without bound if it gains this many standard deviations of a random walk, twice.
 MIN_GROWTH = 4.0
 STATE_TOLERANCE = 1e-9  # relative; delays at a varying speed are rounded
-
-
-def has_random_delays(net: Net) -> bool:
-    """Return whether any delay is neither constant nor replayed."""
-    return any(map(_is_random, index_timed_transitions(net).values()))
-
-
-def _is_random(t: Timed) -> bool:
-    first, *others = leaves(t.distribution)
-    return bool(others) or not (
-        isinstance(first.distribution, Deterministic) or get_replay(first.distribution)
-    )
 
 
 def join_repeated(model: Model, options: SimulationOptions) -> dict[MeasureKind, Model]:
@@ -175,6 +160,7 @@ class RepeatedRecording:
             )
             for x, route in routes.items()
         }
+        self.has_harmless_ties = has_only_harmless_ties(net, routes.values(), rewards)
         self.lengths = [len(x.values) for x in list_cursors(net)]
         self.leader = int(np.argmax(self.lengths))
         self.is_long = max(self.lengths) >= MIN_LONG_ROWS
@@ -255,13 +241,19 @@ class RepeatedRecording:
     def _find_period(self) -> list[_Repetition]:
         """Return the repetitions that recur for ever, if there are any."""
         *earlier, last = self.done
-        if has_random_delays(self.model.net) or self.engine.counters()[Counter.OFFERS].any():
+        # An unlikely branch may not have been taken yet.
+        chooses = self.engine.counters()[Counter.OFFERS].any()
+        if (
+            has_random_delays(self.model.net)
+            or chooses
+            or any(x.drew for x in self.trackers.values())
+        ):
             return []
         ends = [k for k, x in enumerate(earlier) if x.ends_as(last)]
         if not ends:
             return []
         period = self.done[ends[-1] + 1 :]
-        if self.engine.drew and self._may_depend_on_ties():
+        if self.engine.drew and not self.has_harmless_ties:
             needed = MIN_BATCHES if self.is_long else MIN_BATCHES**2
             seen = self.done[1:][-max(needed, 2 * len(period)) :]
             pairs = zip(seen, seen[len(period) :], strict=False)
@@ -269,17 +261,6 @@ class RepeatedRecording:
             if len(seen) < max(needed, 2 * len(period)) or not are_equal:
                 return []
         return period
-
-    def _may_depend_on_ties(self) -> bool:
-        """Return whether the random order of simultaneous firings can change a measure."""
-        net = self.model.net
-        timed = index_timed_transitions(net).values()
-        return (
-            not is_persistent(net)
-            or any(reads(t.scale) for t in timed)
-            or any(x.position == "shared" for _, x in list_replays(net))
-            or any(isinstance(x, FiringRate) and x.value != ONE for x in self.simulator.rewards)
-        )
 
     def _compute_exactly(self, period: Sequence[_Repetition]) -> dict[str, Estimate]:
         values: dict[str, float] = {}
@@ -344,7 +325,7 @@ class RepeatedRecording:
         return counters[Counter.FIRINGS].min() >= MIN_FIRINGS and all(
             find_unseen_share(t.distribution, counters[Counter.STARTS, i], 2) < precision
             for i, t in index_timed_transitions(net).items()
-            if _is_random(t)
+            if is_random(t)
         )
 
     def _assess(self, batches: Sequence[_Repetition], decided: set[str]) -> Assessment:
