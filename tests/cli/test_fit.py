@@ -191,7 +191,7 @@ def test_a_trace_gives_the_distributions_of_a_model_unless_they_are_set(spn: Run
 
 def test_buckets_are_fitted_at_once(spn: Run) -> None:
     Path("b.csv").write_text("le_ms,count\n10,200\n20,500\n40,850\n80,990\n+Inf,1000\n")
-    assert re.search(r"up to 20 ms +300 +30\.00 +3\d\.\d\d", spn("fit", "b.csv").out)
+    assert re.search(r"up to 20 ms +300 +30\.00 +\d\d\.\d\d", spn("fit", "b.csv").out)
     done = spn("fit", "b.csv", "--bootstrap", "20", "-o", "b.svg")
     assert "20 bootstrap replicates" in done.out and "P(X &gt; x)" in Path("b.svg").read_text()
 

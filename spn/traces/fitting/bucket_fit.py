@@ -171,13 +171,16 @@ def _score(name: str, buckets: Buckets, estimate: Callable[[], Distribution]) ->
 
 
 def _estimate(family: str, buckets: Buckets) -> Distribution:
-    rate = 1 / (buckets.mean or float(buckets.shares @ _find_middles(buckets)))
+    middles = _find_middles(buckets)
+    mean = float(buckets.shares @ middles)
+    cv = min(1.0, math.sqrt(buckets.shares @ (middles / mean - 1) ** 2)) or 1.0
     likelihood = partial(_compute_likelihood, buckets)
-    return estimate_by_search(family, rate, partial(_maximise, buckets), likelihood)
+    return estimate_by_search(family, 1 / mean, partial(_maximise, buckets), likelihood, cv)
 
 
 def _find_middles(buckets: Buckets) -> Floats:
-    edges = np.concatenate([[0], buckets.limits[:-1], [2 * buckets.limits[-2]]])
+    """Return a value in each bucket. The outer ones count as no wider than their neighbours."""
+    edges = np.pad(buckets.limits[:-1], 1, "reflect", reflect_type="odd").clip(0)
     return np.asarray((edges[:-1] + edges[1:]) / 2)
 
 
@@ -269,7 +272,7 @@ def _check_fit(chosen: Alternative, buckets: Buckets, is_automatic: bool) -> lis
     # A fit whose tail is too light assumes little, but leaves out durations that weigh.
     is_weighty = share * last > MAX_ASSUMED_MEAN * chosen.distribution.mean()
     is_missed = is_weighty and float(chosen.distribution.survival(last)) < share / 2
-    if buckets.mean is None and (is_weighty or assumed > MAX_ASSUMED_MEAN):
+    if buckets.mean is None and share and (is_weighty or assumed > MAX_ASSUMED_MEAN):
         text = (
             f"the open last bucket leaves the mean undetermined: {percent(share, 2)} of the "
             f"durations exceed {quantity(last, TIME, 4)} by an unknown time"

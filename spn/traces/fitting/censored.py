@@ -67,8 +67,9 @@ def estimate_by_search(
     rate: float,
     maximise: Callable[..., Distribution],
     likelihood: Callable[[Distribution], float],
+    cv: float = 1.0,
 ) -> Distribution:
-    """Fit one of :data:`SEARCHED` to durations with a mean of roughly 1 / `rate`.
+    """Fit one of :data:`SEARCHED`, starting from a mean of 1 / `rate` and about this `cv`.
 
     ``maximise(build, *start)`` finds the best positive arguments of a function that builds it.
     """
@@ -77,10 +78,10 @@ def estimate_by_search(
     if family == "hyperexp":
         return maximise(_build_hyperexponential, 1, 2 * rate, rate / 2)
     if family == "weibull":
-        return maximise(lambda k, scale: Weibull(shape=k, scale=scale), 1, 1 / rate)
+        return maximise(lambda k, scale: Weibull(shape=k, scale=scale), 1 / cv, 1 / rate)
     if family == "lognormal":
-        return maximise(lambda sigma, x: Lognormal(mu=math.log(x), sigma=sigma), 1, 1 / rate)
-    gamma = maximise(lambda k, mean: Gamma(shape=k, scale=mean / k), 1, 1 / rate)
+        return maximise(lambda sigma, x: Lognormal(mu=math.log(x), sigma=sigma), cv, 1 / rate)
+    gamma = maximise(lambda k, mean: Gamma(shape=k, scale=mean / k), cv**-2, 1 / rate)
     assert isinstance(gamma, Gamma)
     if family == "gamma":
         return gamma

@@ -5,6 +5,7 @@ import math
 import os
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import Any, cast
 from typing import Literal
 
 import numpy as np
@@ -229,6 +230,8 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
         source=source,
     )
     check_options(options, family)
+    if "le" in getattr(getattr(durations, "index", None), "names", ()):  # as after groupby("le")
+        durations = cast("Any", durations).reset_index()
     try:
         selected = select_durations(durations, name, mark, reading)
     except BucketsError as found:
@@ -251,6 +254,7 @@ def _fit_selected(selected: Selection, censored: Censoring, zeros: str, options:
     """Fit the positive durations, and add the zeros and the warnings about the sample."""
     sample = clean(selected.durations, censored, zeros)
     series = validate_durations(selected.durations) if sample.keeps_zeros else sample.x
+    are_gaps = selected.trace is not None and "arrivals" in selected.trace.about
     warnings = [
         *selected.warnings,
         *sample.warnings,
@@ -259,7 +263,7 @@ def _fit_selected(selected: Selection, censored: Censoring, zeros: str, options:
     result = replace(
         _fit_positive(sample, options, warnings),
         independence=independence(series),
-        order_effect=judge_order(series, are_gaps=selected.source.startswith("diff(")),
+        order_effect=judge_order(series, are_gaps=are_gaps),
     )
     if sample.zeros and sample.keeps_zeros:
         result = _with_zeros(result, sample)

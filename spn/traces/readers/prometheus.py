@@ -8,7 +8,7 @@ from spn.traces.tables.buckets import METRIC, SUM
 from spn.traces.tables.sheet import Report, Sheet
 
 _PAGE = re.compile(
-    r"(?m)^ *(?:# TYPE [\w:.]+ (?:counter|gauge|histogram|summary|untyped)|[\w:.]+_bucket ?\{.*\ble ?=)"
+    r"(?m)(?:^|\r) *(?:# TYPE [\w:.]+ (?:counter|gauge|histogram|summary|untyped)|[\w:.]+_bucket ?\{.*\ble ?=)"
 )
 _LABEL = re.compile(r'([\w.]+)\s*=\s*"((?:[^"\\]|\\.)*)"')
 _SERIES = re.compile(r"\s*([\w:.]+)_(bucket|sum|count)(?![\w:.])\s*")

@@ -8,7 +8,7 @@ import math
 import re
 from collections.abc import Sequence
 from dataclasses import replace
-from itertools import islice, pairwise
+from itertools import pairwise
 
 import numpy as np
 
@@ -33,7 +33,6 @@ from spn.traces.tables.sheet import Row, Sheet
 
 METRIC = "__name__"
 SUM = "_sum"
-MAX_BUCKETS = 10_000  # the rows that are searched for the open bucket
 ASSUMED_SIZE = 1000  # durations behind rates or shares
 ROUNDING = 1e-9  # relative error of a sum of rates
 _INFINITY = re.compile(r"(?i)=?\+?(inf(inity)?|∞)")
@@ -101,7 +100,7 @@ def _find_limits(sheet: Sheet) -> Column | None:
     header = parse_header(sheet.titles)
     named = match_columns(header, sheet.options["column"]) if "column" in sheet.options else header
     for column in (c for c in named if len(header) > 1 and _LIMIT.fullmatch(c.base)):
-        texts = [cells[column.index] for _, cells in islice(sheet.sample, MAX_BUCKETS)]
+        texts = [cells[column.index] for _, cells in sheet.sample]
         is_named = column.base == "le" and classify_column(texts) is not Content.TEXT
         if is_named or any(map(_INFINITY.fullmatch, texts)):
             return column
@@ -165,7 +164,7 @@ def _select_metric(sheet: Sheet, name: str | None, le: Column) -> tuple[Sheet, s
     chosen = next(iter(metrics)) if name is None else name.removesuffix("_bucket")
     if chosen not in metrics or (name is None and len(metrics) > 1):
         problem = count(len(metrics), "histogram") if name is None else f"no histogram {name!r}"
-        help = f"give {advise_option('name', 'NAME')}, one of: {', '.join(metrics)}"
+        help = f"give {advise_option('name', 'NAME')}, one of: {list_first(list(metrics), 20)}"
         raise make_error(DataError, "E0804", f"{sheet.path} has {problem}", help=help)
     return replace(sheet, rows=iter(metrics[chosen])), chosen
 

@@ -154,6 +154,22 @@ def test_unclear_histograms(write, text, options, message):
         spn.fit(write(text), **options)
 
 
+def test_limits_may_be_the_index():
+    frame = pd.DataFrame({"le": LIMITS, "value": TOTALS}).groupby("le").sum()
+    assert spn.fit(frame, "exp").n == spn.fit(frame["value"], "exp").n == 10_000
+
+
+def test_narrow_buckets_far_from_zero():
+    limits = np.append(np.linspace(99.8, 100.2, 5), math.inf)
+    totals = np.round(1e6 * stats.norm(100, 0.1).cdf(limits))
+    fit = spn.fit(pd.DataFrame({"le": limits, "count": totals}))
+    assert (fit.mean, fit.cv, fit.warnings) == (
+        pytest.approx(100),
+        pytest.approx(1e-3, rel=0.01),
+        (),
+    )
+
+
 def test_a_column_named_le_may_be_something_else(write):
     text = "le,wait_s\nAcme,1\nAcme,3\nGlobex,2\n"
     assert spn.fit(write(text), "exp").mean == 2

@@ -3,6 +3,7 @@
 import json
 
 import numpy as np
+import pandas as pd
 import pytest
 from numpy.lib.stride_tricks import sliding_window_view
 from scipy.signal import lfilter
@@ -94,6 +95,12 @@ def test_a_drift_of_a_few_percent_does_not_matter(n, cv):
 @pytest.mark.parametrize("x", [[], [1, 9], np.ones(99), np.zeros(99), np.sort(draw_bursts())])
 def test_values_without_an_order(x):
     assert judge_order(x, are_gaps=False) is None
+
+
+def test_timestamps_are_described_as_arrivals():
+    times = pd.Timestamp("2026-01-05 10:00") + pd.to_timedelta(draw_bursts().cumsum(), "s")
+    fit = spn.fit(pd.DataFrame({"timestamp": times}), "exp", samples=0)
+    assert "the busiest" in fit.order_effect.sentence
 
 
 def test_a_fit_has_the_effect_beside_its_warnings():
