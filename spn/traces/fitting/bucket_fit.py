@@ -26,14 +26,9 @@ from spn.core.distributions.mixture import Mixture
 from spn.core.errors import DataError, make_error
 from spn.core.expr.dimensions import TIME
 from spn.core.formatting import count, percent, quantity
-from spn.traces.fitting.candidates import (
-    MAX_KS,
-    get_parameters,
-    make_unfitted_error,
-    score_candidate,
-)
+from spn.traces.fitting.candidates import MAX_KS, make_unfitted_error, score_candidate
 from spn.traces.fitting.censored import SEARCHED, estimate_by_search
-from spn.traces.fitting.censored_fit import KS_CRITICAL, NO_SUPPORT, choose_unskipped
+from spn.traces.fitting.censored_fit import KS_CRITICAL, NO_SUPPORT, build_fit, choose_unskipped
 from spn.traces.fitting.errors import FitError
 from spn.traces.fitting.families import ESTIMATED
 from spn.traces.fitting.identifiability import MIN_OBSERVED, find_mean_beyond
@@ -82,25 +77,11 @@ def fit_buckets(sheet: Sheet, name: str | None, options: FitOptions, is_file: bo
         chosen, reason = choose_unskipped(candidates, options.criterion)
     if chosen.distribution is None:
         raise make_unfitted_error(chosen)
-    distribution = _add_zeros(chosen.distribution, buckets)
-    return Fit(
-        distribution=distribution,
-        family=chosen.family,
-        parameters=get_parameters(distribution),
-        n=round(buckets.counts.sum()),
-        mean=distribution.mean(),
-        cv=distribution.cv(),
-        log_likelihood=chosen.log_likelihood,
-        aicc=chosen.aicc,
-        bic=chosen.bic,
-        ks=chosen.ks,
-        p_value=None,
-        criterion=options.criterion,
-        reason=reason,
-        alternatives=tuple(candidates) if options.kind == "auto" else (),
+    whole = replace(chosen, distribution=_add_zeros(chosen.distribution, buckets))
+    return replace(
+        build_fit(whole, round(buckets.counts.sum()), reason, candidates, options),
         warnings=(*buckets.warnings, *_check_fit(chosen, positive, options.kind == "auto")),
         source=options.source or " in ".join(filter(None, source)),
-        seed=options.seed,
         matches_mean=buckets.mean is not None,
         buckets=buckets,
     )

@@ -80,11 +80,31 @@ def fit_censored(x: Floats, cut: Flags, options: FitOptions, warnings: list[str]
         f"{int(cut.sum())} of {len(x)} durations are censored and count only as lower bounds; no "
         "p-values"
     )
-    fitted = Fit(
+    fitted = replace(
+        build_fit(chosen, len(x), reason, candidates, options),
+        warnings=(*warnings, share, *doubts),
+        censored=int(cut.sum()),
+    )
+    # If most of it comes from the fit itself, the Kaplan-Meier distribution is no standard.
+    if options.kind == "auto" and unobserved_share(x, cut) < 0.5:
+        fitted = _match_kaplan_meier(fitted, x, cut)
+    if fitted.family != chosen.family and unobserved_share(x, cut) <= MAX_ASSUMED_TAIL:
+        return fitted
+    return replace(
+        fitted, warnings=(*fitted.warnings, *_check_censored_fit(chosen, x, cut, options.kind))
+    )
+
+
+def build_fit(
+    chosen: Alternative, n: int, reason: str, candidates: Sequence[Alternative], options: FitOptions
+) -> Fit:
+    """Return the fit to `n` durations whose own moments are unknown."""
+    assert chosen.distribution is not None
+    return Fit(
         distribution=chosen.distribution,
         family=chosen.family,
         parameters=get_parameters(chosen.distribution),
-        n=len(x),
+        n=n,
         mean=chosen.distribution.mean(),
         cv=chosen.distribution.cv(),
         log_likelihood=chosen.log_likelihood,
@@ -95,18 +115,8 @@ def fit_censored(x: Floats, cut: Flags, options: FitOptions, warnings: list[str]
         criterion=options.criterion,
         reason=reason,
         alternatives=tuple(candidates) if options.kind == "auto" else (),
-        warnings=(*warnings, share, *doubts),
-        censored=int(cut.sum()),
         source=options.source,
         seed=options.seed,
-    )
-    # If most of it comes from the fit itself, the Kaplan-Meier distribution is no standard.
-    if options.kind == "auto" and unobserved_share(x, cut) < 0.5:
-        fitted = _match_kaplan_meier(fitted, x, cut)
-    if fitted.family != chosen.family and unobserved_share(x, cut) <= MAX_ASSUMED_TAIL:
-        return fitted
-    return replace(
-        fitted, warnings=(*fitted.warnings, *_check_censored_fit(chosen, x, cut, options.kind))
     )
 
 

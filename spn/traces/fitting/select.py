@@ -5,8 +5,7 @@ import math
 import os
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any, cast
-from typing import Literal
+from typing import Any, Literal, cast
 
 import numpy as np
 
