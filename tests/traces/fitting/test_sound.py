@@ -216,7 +216,8 @@ def test_zeros_are_a_mass_or_rejected_or_dropped() -> None:
     assert fit_result.mean == pytest.approx(x.mean())
     assert fit_result.cv == pytest.approx(x.std() / x.mean())
     assert fit_result.distribution.mean() == pytest.approx(x.mean(), rel=1e-9)
-    assert fit_result.distribution == fit(RNG(1).permutation(x), "gamma", samples=0).distribution
+    shuffled = fit(RNG(1).permutation(x), "gamma", samples=0)
+    assert fit_result.distribution.parts == shuffled.distribution.parts
     assert isinstance(fit(x, "gamma", zeros="drop", samples=0).distribution, Gamma)
     with pytest.raises(DataError, match="25 of 100 durations are 0"):
         fit(x, "gamma", zeros="error")
