@@ -26,14 +26,9 @@ from spn.core.distributions.mixture import Mixture
 from spn.core.errors import DataError, make_error
 from spn.core.expr.dimensions import TIME
 from spn.core.formatting import count, percent, quantity
-from spn.traces.fitting.candidates import (
-    MAX_KS,
-    get_parameters,
-    make_unfitted_error,
-    score_candidate,
-)
+from spn.traces.fitting.candidates import MAX_KS, make_unfitted_error, score_candidate
 from spn.traces.fitting.censored import SEARCHED, estimate_by_search
-from spn.traces.fitting.censored_fit import KS_CRITICAL, NO_SUPPORT, choose_unskipped
+from spn.traces.fitting.censored_fit import KS_CRITICAL, NO_SUPPORT, build_fit, choose_unskipped
 from spn.traces.fitting.errors import FitError
 from spn.traces.fitting.families import ESTIMATED
 from spn.traces.fitting.identifiability import MIN_OBSERVED, find_mean_beyond
@@ -82,25 +77,11 @@ def fit_buckets(sheet: Sheet, name: str | None, options: FitOptions, is_file: bo
         chosen, reason = choose_unskipped(candidates, options.criterion)
     if chosen.distribution is None:
         raise make_unfitted_error(chosen)
-    distribution = _add_zeros(chosen.distribution, buckets)
-    return Fit(
-        distribution=distribution,
-        family=chosen.family,
-        parameters=get_parameters(distribution),
-        n=round(buckets.counts.sum()),
-        mean=distribution.mean(),
-        cv=distribution.cv(),
-        log_likelihood=chosen.log_likelihood,
-        aicc=chosen.aicc,
-        bic=chosen.bic,
-        ks=chosen.ks,
-        p_value=None,
-        criterion=options.criterion,
-        reason=reason,
-        alternatives=tuple(candidates) if options.kind == "auto" else (),
+    whole = replace(chosen, distribution=_add_zeros(chosen.distribution, buckets))
+    return replace(
+        build_fit(whole, round(buckets.counts.sum()), reason, candidates, options),
         warnings=(*buckets.warnings, *_check_fit(chosen, positive, options.kind == "auto")),
         source=options.source or " in ".join(filter(None, source)),
-        seed=options.seed,
         matches_mean=buckets.mean is not None,
         buckets=buckets,
     )
@@ -171,13 +152,16 @@ def _score(name: str, buckets: Buckets, estimate: Callable[[], Distribution]) ->
 
 
 def _estimate(family: str, buckets: Buckets) -> Distribution:
-    rate = 1 / (buckets.mean or float(buckets.shares @ _find_middles(buckets)))
+    middles = _find_middles(buckets)
+    mean = float(buckets.shares @ middles)
+    cv = min(1.0, math.sqrt(buckets.shares @ (middles / mean - 1) ** 2)) or 1.0
     likelihood = partial(_compute_likelihood, buckets)
-    return estimate_by_search(family, rate, partial(_maximise, buckets), likelihood)
+    return estimate_by_search(family, 1 / mean, partial(_maximise, buckets), likelihood, cv)
 
 
 def _find_middles(buckets: Buckets) -> Floats:
-    edges = np.concatenate([[0], buckets.limits[:-1], [2 * buckets.limits[-2]]])
+    """Return a value in each bucket. The outer ones count as no wider than their neighbours."""
+    edges = np.pad(buckets.limits[:-1], 1, "reflect", reflect_type="odd").clip(0)
     return np.asarray((edges[:-1] + edges[1:]) / 2)
 
 
@@ -269,7 +253,7 @@ def _check_fit(chosen: Alternative, buckets: Buckets, is_automatic: bool) -> lis
     # A fit whose tail is too light assumes little, but leaves out durations that weigh.
     is_weighty = share * last > MAX_ASSUMED_MEAN * chosen.distribution.mean()
     is_missed = is_weighty and float(chosen.distribution.survival(last)) < share / 2
-    if buckets.mean is None and (is_weighty or assumed > MAX_ASSUMED_MEAN):
+    if buckets.mean is None and share and (is_weighty or assumed > MAX_ASSUMED_MEAN):
         text = (
             f"the open last bucket leaves the mean undetermined: {percent(share, 2)} of the "
             f"durations exceed {quantity(last, TIME, 4)} by an unknown time"
