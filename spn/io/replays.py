@@ -10,6 +10,7 @@ from typing import Any
 
 import numpy as np
 
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.replay import NANOSECONDS, Replay, Series, list_gaps
 from spn.core.errors import DataError, make_error
 from spn.core.files import FileVersion, read_version, track
@@ -19,7 +20,9 @@ ROW_OPTIONS = ("name", "sheet", "where")  # Replays that differ in these have di
 MIN_SORTED = 20  # distinct values that are hardly sorted by chance
 
 
-def replay(data: Any, name: str | None = None, *, position: str = "", **options: str) -> Replay:
+def replay(
+    data: Any, name: str | None = None, *, position: str = "", **options: str
+) -> Distribution:
     """Return a distribution that gives recorded durations in their order, as ``replay(…)`` does.
 
     Parameters

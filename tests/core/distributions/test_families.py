@@ -64,6 +64,7 @@ RIGHT_MEANS = [
     ("ph", {"alpha": (F(1), F(0)), "T": ((F(-1), F(1)), (F(0), F(-2)))}, 1.5),
     ("empirical", {"values": (F(1), F(2), F(6))}, 3),
     ("empirical", {"values": (F(1), F(2)), "weights": (F(3), F(1))}, 1.25),
+    ("replay", {"values": (F(1), F(6), F(2))}, 3),
 ]
 
 
