@@ -20,6 +20,7 @@ SOLVING = "solve compare sensitivity test"
 # The commands that print the messages of a module. The longest matching prefix applies. A message
 # that reaches other commands too must name its command, as in `spn check --explain`.
 PRINTED_BY = {
+    "simulation/job_table": "simulate",
     "core/outputs.py": "solve simulate compare sensitivity states draw play export prove trace fit predict plan",
     "sgd/planning": "plan",
     "": " ".join(COMMANDS),

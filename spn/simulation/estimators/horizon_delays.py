@@ -51,7 +51,7 @@ from spn.simulation.estimators.delays import MAX_KEPT
 from spn.simulation.estimators.groups import divide_replications, fill_group
 from spn.simulation.estimators.intervals import Interval, unobserved_probability_bound
 from spn.simulation.estimators.quantiles import evaluate_at_quantile, spanning_interval
-from spn.simulation.estimators.report import record_options
+from spn.simulation.estimators.report import note_unused_times, record_options
 from spn.simulation.estimators.samples import Outcome, Sample
 from spn.simulation.estimators.stopping import STOP, Decision
 from spn.simulation.options import SimulationOptions
@@ -360,10 +360,7 @@ class WindowEstimation(HorizonDelayEstimation):
 
     def _notes(self, sample: Outcome) -> Iterator[Note]:
         yield from super()._notes(sample)
-        for name in ("horizon", "warmup"):
-            if name in self._recorded_options():
-                message = f"the option {name} has no effect on a delay with a window of its own"
-                yield Note(message, NoteKind.UNUSED_OPTION, tuple(self.functions), (name,))
+        yield from note_unused_times(self._given, "delays with a window", self.functions)
 
 
 def _keeps_delays(cohort: Cohort) -> bool:

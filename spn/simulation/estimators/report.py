@@ -1,7 +1,7 @@
 """What a simulation reports besides its estimates: progress, details and doubts."""
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Any
 
@@ -90,6 +90,16 @@ def note_constants(assessment: Assessment) -> Iterator[Note]:
             NoteKind.ROUGH_INTERVAL,
             tuple(assessment.unseen),
         )
+
+
+def note_unused_times(
+    options: SimulationOptions, kind: str, measures: Iterable[str]
+) -> Iterator[Note]:
+    """Say that a given horizon or warm-up does not apply to a kind of measures."""
+    for name in ("horizon", "warmup"):
+        if getattr(options, name) is not None:
+            message = f"the option {name} has no effect on {kind}"
+            yield Note(message, NoteKind.UNUSED_OPTION, tuple(measures), (name,))
 
 
 def record_options(options: SimulationOptions) -> dict[str, Any]:

@@ -32,7 +32,7 @@ from spn.core.model import Property
 from spn.core.net import semantics
 from spn.core.net.absorbing import describe_uncounted_firings, make_absorbing
 from spn.core.net.model import initial_marking, timed_transitions
-from spn.core.note import Note, NoteKind
+from spn.core.note import Note
 from spn.simulation.estimators.base import Estimation
 from spn.simulation.estimators.checks import Checks
 from spn.simulation.estimators.constants import ConstantRewards
@@ -47,6 +47,7 @@ from spn.simulation.estimators.notes import note_unfired
 from spn.simulation.estimators.passages import PassageReplicator, passage_horizon
 from spn.simulation.estimators.quantiles import evaluate_at_quantile, order_statistic_interval
 from spn.simulation.estimators.recurrent_classes import closed_classes, marking_graph
+from spn.simulation.estimators.report import note_unused_times
 from spn.simulation.estimators.samples import Outcome, Sample
 from spn.simulation.estimators.transient import at_times, length, transient_rewards
 from spn.simulation.estimators.value_ranges import ValueRanges
@@ -131,10 +132,8 @@ class TransientEstimation(Estimation):
 
     def _notes(self, sample: Outcome) -> Iterable[Note]:
         yield from super()._notes(sample)
-        for name in ("horizon", "warmup"):
-            if name in self._recorded_options():
-                message = f"the option {name} has no effect on transient and first-passage measures"
-                yield Note(message, NoteKind.UNUSED_OPTION, tuple(self.functions), (name,))
+        kind = "transient and first-passage measures"
+        yield from note_unused_times(self.options, kind, self.functions)
 
 
 class _PassageConstants(ConstantRewards):

@@ -297,3 +297,26 @@ def test_the_distribution_of_a_window():
     time = "time from arrive to serve over 10 s..20 s"
     table = spn.cdf(spn.parse(RISING), time, until=4, points=3, seed=1)
     assert_close(table[1].measures["probability"], (select(10, 20) <= 2).mean())
+
+
+def test_a_replay_with_ties_needs_one_run(tmp_path):
+    """Whole seconds make many arrivals tie with departures."""
+    rng = np.random.default_rng(1)
+    gaps, services = rng.integers(1, 5, 500), rng.integers(1, 4, 500)
+    rows = np.column_stack([gaps, services])
+    np.savetxt(tmp_path / "log.csv", rows, "%d", ",", header="gap_s,work_s", comments="")
+    text = """place queue
+    timed arrive : -> queue ~ replay("log.csv", column = "gap_s")
+    timed serve  : queue -> ~ replay("log.csv", column = "work_s")  servers 1
+    measure p95 = quantile(0.95, time from arrive to serve) over 100 s..900 s"""
+    arrivals = gaps.cumsum()
+    departure = 0
+    delays = []
+    for arrival, service in zip(arrivals, services, strict=True):
+        departure = max(departure, arrival) + service
+        delays += [departure - arrival] * int(100 < arrival <= 900)
+    model = spn.parse(text, base=tmp_path)
+    result = spn.solve(model)
+    assert spn.jobs(model)["delay"].tolist() == delays
+    assert result["p95"] == np.quantile(delays, 0.95, method="inverted_cdf")
+    assert result.details["replications"] == 1
