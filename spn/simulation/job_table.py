@@ -27,6 +27,7 @@ from spn.routes.jobs.delays import check_token_delays, span_windows
 from spn.routes.jobs.route import find_job_route
 from spn.routes.open_questions import require_measures
 from spn.simulation.control import Control, SimulationStoppedError
+from spn.simulation.engines.jobs import JobRows
 from spn.simulation.engines.protocol import Engine
 from spn.simulation.estimators.transient import mean_of
 from spn.simulation.history import validate_run
@@ -99,7 +100,7 @@ class JobTable(Tabular):
 
     def to_records(self) -> list[dict[str, Any]]:
         """Return one record per job. What an unfinished job lacks is None."""
-        times = (np.where(np.isnan(self[name]), None, self[name]) for name in COLUMNS[1:4])
+        times = (np.ma.masked_invalid(self[name]) for name in COLUMNS[1:4])
         columns = (x.tolist() for x in (self["run"], *times, self["exit"], self["outcome"]))
         return [dict(zip(COLUMNS, row, strict=True)) for row in zip(*columns, strict=True)]
 
@@ -282,7 +283,7 @@ def jobs(  # noqa: PLR0913 (one keyword for each option)
     simulator.follow_jobs(find_job_route(model.net, x) for x in others)
     cohort = Cohort(count_jobs(delay), [delay])
     recorder = _Recorder(simulator, [cohort], float(start), float(end))
-    runs = []
+    runs: list[JobRows] = []
     while len(runs) < replications and not recorder.is_stopped:
         runs += recorder.follow(simulator.trajectory(len(runs))).followers[cohort.route].runs
         control.replication_allowance = control.remaining_firings()

@@ -106,7 +106,7 @@ class Cohort:
             chosen = np.flatnonzero((starts > (first or -1)) & (starts <= last))
             times, has_arrived, numbers = times[chosen], has_arrived[chosen], numbers[chosen]
         n_finished = np.count_nonzero(has_arrived)
-        tallies = [n_finished, 0, 0, math.inf]
+        tallies: list[float] = [n_finished, 0, 0, math.inf]
         if n_finished < len(times):
             is_left = np.isnan(times)
             tallies[1] = len(times) - n_finished - np.count_nonzero(is_left)

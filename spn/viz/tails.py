@@ -22,6 +22,7 @@ MARGIN = 2.0  # the factor by which the axis extends below the smallest share
 
 def list_tail_charts(table: ResultTable) -> tuple[Chart, ...]:
     """Chart the tail if a table is the distribution of a time, and has at least two points in it."""
+    points: list[tuple[float, ...]]  # a time, the share above it, and any interval of that
     if "beyond" in table.details and table.rows:
         name = "time"
         unit, factor = table.unit(name)

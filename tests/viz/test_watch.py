@@ -395,7 +395,7 @@ def expect_result(page, name, value):
 
 def read_chart(page, slot):
     """Return the table behind a current chart, as {x: y} without the intervals."""
-    panel = page.locator(f"#{slot}:not(.outdated)[aria-busy=false] .chart")
+    panel = page.locator(f"#{slot}:not(.outdated)[aria-busy=false] .chart").first
     expect(panel).to_be_visible()
     rows = panel.locator("tbody tr").evaluate_all(
         "x => x.map(r => [...r.cells].map(c => c.textContent))"

@@ -441,3 +441,14 @@ measure m = P(c.full)
     assert len(uses(text, "down")) == 2 and len(uses(text, "full")) == 3
     described = hover(analysis(text), at(text, "full", 2))
     assert described is not None and described.markdown.startswith("formula **full**")
+
+
+@pytest.mark.parametrize(("mark", "name"), [("rush", "peak"), ("start :", "begin")])
+def test_renaming_reaches_into_a_window(mark: str, name: str) -> None:
+    text = (
+        "param rush : time = 1 min\nplace q\ntimed start : -> q ~ det(2 s)\n"
+        "timed done : q -> ~ det(1 s) servers 1\n"
+        "measure p = quantile(0.9, time from start to done) over rush..(2 * rush)\n"
+    )
+    assert analysis(text).model is not None
+    assert rename_text(mark, name, text=text) == text.replace(mark.split(maxsplit=1)[0], name)
