@@ -497,6 +497,7 @@ def test_distributions(text: str, expected: object) -> None:
         "beta(alpha = 2, beta = 3, low = 1 s, high = 2 s)",
         "empirical([1 s, 2 s, 3 s])",
         "empirical(values = [1 s, 2 s], weights = [1, 3])",
+        "replay([1 s, 3 s, 2 s])",
     ],
 )
 def test_every_family_has_a_spelling(text: str) -> None:
