@@ -68,10 +68,16 @@ class Follower:
 
     @cached_property
     def columns(self) -> tuple[Floats, Floats, Flags, NDArray[np.int32]]:
-        """The start, delay, arrival and trajectory of all jobs, once the replication has ended."""
+        """The start, delay, arrival and trajectory of all jobs, once the replication has ended.
+
+        If there are windows, the jobs are in order of their start.
+        """
         rows = self.runs[0] if len(self.runs) == 1 else np.frombuffer(b"".join(self.runs), JOB)
         numbers = np.repeat(np.arange(len(self.runs), dtype=np.int32), list(map(len, self.runs)))
-        return rows["start"], rows["delay"].copy(), rows["has_arrived"] > 0, numbers
+        if len(self.runs) > 1 and any(delay.window for delay in self.delays):
+            order = np.argsort(rows["start"], kind="stable")
+            rows, numbers = rows.take(order), numbers[order]
+        return rows["start"].copy(), rows["delay"].copy(), rows["has_arrived"] > 0, numbers
 
 
 @immutable()
@@ -103,7 +109,7 @@ class Cohort:
         starts, times, has_arrived, numbers = follower.columns
         first, last = map(float, self.count.window or (0, horizon))
         if self.count.window:
-            chosen = np.flatnonzero((starts > (first or -1)) & (starts <= last))
+            chosen = slice(*np.searchsorted(starts, [first or -1, last], side="right"))
             times, has_arrived, numbers = times[chosen], has_arrived[chosen], numbers[chosen]
         n_finished = np.count_nonzero(has_arrived)
         tallies: list[float] = [n_finished, 0, 0, math.inf]

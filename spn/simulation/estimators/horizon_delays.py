@@ -61,10 +61,10 @@ from spn.simulation.remote import run_replication
 from spn.simulation.streams import EngineChoice, Simulator
 
 # Delays from which quantiles are estimated. A run can have 100,000 replications. Long trajectories
-# keep one in THINNING, which loses little since successive delays are correlated.
+# keep one in THINNING, which takes about 500 MB at the default limit on firings.
 KEPT_PER_TRAJECTORY = 128
 KEPT_PER_GROUP = 2048
-THINNING = 32
+THINNING = 8
 KEPT_IN_ALL = STREAMS * BATCHES * MAX_KEPT  # if the number of replications is fixed
 # Trajectories in one replication. Each needs new observers, so larger groups would save no time.
 MAX_REPEATS = 32
