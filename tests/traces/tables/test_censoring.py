@@ -14,8 +14,8 @@ SECONDS = np.random.default_rng(5).integers(20, 900, 60)
 def solve(path, function, options=""):
     """Return the mean of the durations that a model reads."""
     call = f'{function}("{path.as_posix()}"{options})'
-    lines = f"dist d = {call}\n" if function == "joint" else ""
-    lines += f"place a = 1\ntimed t : a -> a ~ {'d.latency' if lines else call}"
+    lines = f"dist row = {call}\n" if function == "joint" else ""
+    lines += f"place a = 1\ntimed t : a -> a ~ {'row.latency' if lines else call}"
     return spn.parse(lines).net.transitions[0].distribution.mean()
 
 
