@@ -27,6 +27,7 @@ OF_STEPS = "of steps"  # an option by which a caller says that a file times a tr
 
 GZIP = b"\x1f\x8b"
 CHUNK = 1 << 20
+PASSAGE = 1 << 17  # characters
 HEAD = 1 << 16  # bytes used for format detection
 MAX_BUFFER_BYTES = 1 << 29  # limit for readers that load a file into memory
 MAX_LINE = 1 << 24  # characters in a line of a log or table
@@ -98,20 +99,28 @@ class Source:
             self.replaced += text.count("\ufffd")
             yield text
 
-    def lines(self) -> Iterator[str]:
-        """Yield lines without their terminators."""
+    def passages(self) -> Iterator[str]:
+        """Yield the text in pieces of whole lines, each small enough for the processor's cache."""
         rest = ""
         for chunk in self.text(_find_head_encoding(self.head)):
-            lines = (rest + chunk).splitlines(keepends=True)
-            rest = lines.pop() if lines and not lines[-1].endswith("\n") else ""
-            if len(rest) > MAX_LINE:
-                raise make_content_error(
-                    f"{self.path} has a line of more than {MAX_LINE >> 20} MiB",
-                    help="a log or a table needs one line for each step or row",
-                )
-            yield from (line.rstrip("\r\n") for line in lines)
+            for start in range(0, len(chunk), PASSAGE):
+                text = rest + chunk[start : start + PASSAGE]
+                # A line feed may follow the last character.
+                end = 1 + (text.rfind("\n") if "\n" in text else text.rfind("\r", 0, -1))
+                rest = text[end:]
+                if len(rest) > MAX_LINE:
+                    raise make_content_error(
+                        f"{self.path} has a line of more than {MAX_LINE >> 20} MiB",
+                        help="a log or a table needs one line for each step or row",
+                    )
+                if end:
+                    yield text[:end]
         if rest:
-            yield rest.rstrip("\r\n")
+            yield rest
+
+    def lines(self) -> Iterator[str]:
+        """Yield lines without their terminators."""
+        return chain.from_iterable(map(split_lines, self.passages()))
 
     def all(self) -> bytearray:
         """Read the entire content. Raise DataError (E0802) beyond ``MAX_BUFFER_BYTES``."""
@@ -129,6 +138,11 @@ class Source:
     def sha256(self) -> str:
         """The hexadecimal digest of the bytes read so far."""
         return str(self.digest.hexdigest())
+
+
+def split_lines(text: str) -> list[str]:
+    """Return the lines of a text without their line feeds and carriage returns."""
+    return [line.rstrip("\r\n") for line in text.splitlines(keepends=True)]
 
 
 def decode_head(head: bytes) -> str:

@@ -133,7 +133,7 @@ def _read_table(sample: Sample) -> dict[str, Ints]:
     columns = [c for c in sample.header if c not in counts and _holds_durations(sample, c)]
     if len({c.base for c in columns}) < len(columns):
         raise make_meaning_error(f"the columns of {sheet.path} must have distinct names")
-    if not (sheet.sample and columns):
+    if not (sheet.sample_size and columns):
         help = "a line for each step, a column for each operation"
         raise make_error(DataError, "E0803", f"{sheet.path} holds no recorded step", help=help)
     states = find_states(sample, Meaning(Reading.CELLS, tuple(columns)), None)
@@ -186,4 +186,4 @@ def _check_columns(sample: Sample, durations: Mapping[Column, Ints]) -> None:
         if c not in durations or (timed and c.scale is None)
     }
     seconds = np.sum(timed or list(durations.values()), axis=0) / 1e9
-    report_groups(labels, seconds[: len(sample.sheet.sample)], sample.rank, report)
+    report_groups(labels, seconds[: sample.sheet.sample_size], sample.rank, report)

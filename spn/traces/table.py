@@ -83,8 +83,9 @@ class Table:
         """Append `count` records, with an array or a constant for each field that is known."""
         self.flush()
         for name in _ROW:
-            column = np.broadcast_to(columns.get(name, -1), count)
-            self.blocks[name].append(column.astype(_NARROW.get(name, np.int64)))
+            # A constant takes no memory.
+            column = np.asarray(columns.get(name, -1), dtype=_NARROW.get(name, np.int64))
+            self.blocks[name].append(column if column.ndim else np.broadcast_to(column, count))
 
     def flush(self) -> None:
         """Move the buffered records into compact column arrays."""
@@ -109,9 +110,12 @@ class Table:
         """Return the columns sorted by start time, emptying the table."""
         self.flush()
         arrays = {name: _concatenate_blocks(self.blocks.pop(name)) for name in _ROW}
-        order = np.argsort(arrays["start_ns"], kind="stable").astype(np.int32)
-        for name in _ROW:
-            arrays[name] = arrays[name][order]
+        starts = arrays["start_ns"]
+        if (starts[1:] < starts[:-1]).any():
+            order = np.argsort(starts, kind="stable").astype(np.int32)
+            del starts
+            for name in _ROW:
+                arrays[name] = arrays[name][order]
         return Columns(**arrays)
 
     @property
@@ -271,6 +275,7 @@ def _drop_unused_names(operation: Ints, names: tuple[str, ...]) -> tuple[Ints, t
 
 
 def _concatenate_blocks(blocks: list[Ints]) -> Ints:
-    joined = np.concatenate(blocks)
+    filled = [block for block in blocks if len(block)]
+    joined = filled[0] if len(filled) == 1 else np.concatenate(blocks)
     blocks.clear()
     return joined

@@ -146,6 +146,8 @@ def _select_records(
 
 def look_up(trace: Trace, key: str, entries: Ints) -> Ints:
     """Return what the metadata of their tables say about some entries, or else 0."""
+    if len(trace.parts) == 1 and key in trace.about:
+        return np.asarray(trace.about[key][entries])
     parts, own = np.divmod(entries, ENTRIES_PER_PART)
     values = np.zeros(len(entries), dtype=np.int64)
     for number, part in enumerate(trace.parts):
@@ -212,7 +214,7 @@ def _select_from_frame(frame: Any, name: str | None, options: Options) -> Select
         if scale is None and values.dtype.kind in "iuf":
             options = {**options, "unit": "s"}
     table = Table()
-    trace = build_trace(open_frame(frame, _FRAME, options, table.problem), table, "DataFrame", str)
+    trace = build_trace(open_frame(frame, _FRAME, options, table.problem), table, "DataFrame", "")
     return _select_records(trace, name, None)
 
 
@@ -263,12 +265,14 @@ def _find_durations(
             raise make_error(DataError, "E0804", message, help="leave out mark")
         is_pooled = is_whole and len(operations) > 1
         chosen = trace.duration_ns > 0 if is_pooled else trace.select(label)
-        positions = trace.part[chosen].astype(np.int64) * ENTRIES_PER_PART + trace.entry[chosen]
-        zeros = [z for own, z in trace.zeros.items() if is_pooled or own == label]
-        entries = np.sort(np.concatenate([positions[:0], *zeros]))
-        places = np.searchsorted(np.sort(positions), entries)
-        values = np.insert(trace.duration_ns[chosen], places, 0)
-        return values, label, np.insert(positions, places, entries)
+        values, positions = trace.duration_ns[chosen], trace.entry[chosen].astype(np.int64)
+        if len(trace.parts) > 1:
+            positions += trace.part[chosen].astype(np.int64) * ENTRIES_PER_PART
+        if zeros := [z for own, z in trace.zeros.items() if is_pooled or own == label]:
+            entries = np.sort(np.concatenate(zeros))
+            places = np.searchsorted(np.sort(positions, stable=True), entries)
+            values, positions = np.insert(values, places, 0), np.insert(positions, places, entries)
+        return values, label, positions
     name = name or "step"
     if name not in PHASES:
         raise unknown_operation(trace, name)

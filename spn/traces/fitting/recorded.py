@@ -75,9 +75,9 @@ def read_recorded(data: Any, name: str | None, mark: str | None, options: Option
         if name is None and not (selected.source.startswith("step ") or has_one_duration(trace)):
             warnings.insert(0, f'a step is {selected.source}; choose with name = "…"')
     elif all("lines" in part.about for part in trace.parts):
-        order = np.argsort(entries, kind="stable")  # A trace is sorted by start time.
-        values, entries = values[order], entries[order]
-        rows = entries - entries % ENTRIES_PER_PART + look_up(trace, "lines", entries)
+        entries, values = _sort(entries, values)  # A trace is sorted by start time.
+        rows = look_up(trace, "lines", entries)
+        rows += entries & -ENTRIES_PER_PART
     else:
         rows = entries
     return Recorded(
@@ -103,7 +103,11 @@ def _refuse_censored(selected: Selection, trace: Trace) -> None:
 def _merge_arrivals(trace: Trace) -> tuple[Ints, Ints]:
     """Return the sorted points in time of all files, and their rows."""
     parts = [part.about["arrivals"] for part in trace.parts]
-    instants = np.concatenate([part.instants for part in parts])
     rows = np.concatenate([k * ENTRIES_PER_PART + part.lines for k, part in enumerate(parts)])
-    order = np.argsort(instants, kind="stable")
-    return instants[order], rows[order]
+    return _sort(np.concatenate([part.instants for part in parts]), rows)
+
+
+def _sort(keys: Ints, values: Ints) -> tuple[Ints, Ints]:
+    """Sort two arrays stably by the first."""
+    order = np.argsort(keys, kind="stable") if (keys[1:] < keys[:-1]).any() else slice(None)
+    return keys[order], values[order]

@@ -8,7 +8,8 @@ from typing import Any
 from spn.traces.files import Options, Source
 from spn.traces.labels import Role, parse_label
 from spn.traces.readers.jsonstream import Document
-from spn.traces.tables.sheet import Report, Row, Sheet
+from spn.traces.tables.grid import Grid, Row, pack_rows
+from spn.traces.tables.sheet import Report, Sheet
 
 _NAMING_RECORDS = 1000  # whose keys become the columns
 _FIRST_RECORD = re.compile(rb"\s*(?:\[\s*\{|\{(?=.*\}\s*\n\s*\{))")
@@ -37,9 +38,9 @@ def open_sheet(source: Source, options: Options, report: Report) -> Sheet:
         if document.cut:
             report("incomplete row, left out", "the last")
 
-    rows = list_rows()
+    grid = Grid(pack_rows(list_rows()))
     return Sheet(
-        path=source.path, titles=titles, rows=rows, options=options, report=report, is_typed=True
+        path=source.path, titles=titles, grid=grid, options=options, report=report, is_typed=True
     )
 
 

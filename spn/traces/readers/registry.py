@@ -1,10 +1,13 @@
 """Registry of trace formats, which are detected by content rather than file name."""
 
+import os
 from collections import Counter
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from spn.core.errors import DataError, make_error, suggest_closest
+from spn.core.files import read_version
 from spn.core.immutable import immutable
 from spn.traces.combine import combine
 from spn.traces.errors import make_content_error, make_meaning_error
@@ -27,6 +30,7 @@ from spn.traces.tables import frames, text, workbook
 from spn.traces.tables.records import build_trace
 from spn.traces.tables.sheet import TABLE_OPTIONS, Report, Sheet
 
+MAX_RECENT_TABLES = 2
 SheetOpener = Callable[[Source, Options, Report], Sheet]
 
 
@@ -41,16 +45,38 @@ class Reader:
     open_sheet: SheetOpener | None = None  # for tables
 
 
+# A model often reads several columns of one file.
+_recent_tables: dict[object, tuple[Sheet, list[tuple[str, str]], str]] = {}
+
+
+def _parse_table(
+    source: Source, options: Options, report: Report, open_sheet: SheetOpener
+) -> tuple[Sheet, str]:
+    """Return the sheet of a file and its digest. A large file is parsed again only if it changes."""
+    path = Path(source.path)
+    key = source.path, read_version(path), source.head, options.get("sheet")
+    if (parsed := _recent_tables.pop(key, None)) is None:
+        defects: list[tuple[str, str]] = []
+        sheet = open_sheet(source, options, lambda *defect: defects.append(defect))
+        is_read_by_path = open_sheet is frames.open_parquet and source.uncompressed_path
+        parsed = sheet, defects, digest_of(path).hexdigest() if is_read_by_path else source.sha256
+    if not source.head_is_complete and os.path.isfile(path):
+        _recent_tables[key] = parsed
+        if len(_recent_tables) > MAX_RECENT_TABLES:
+            del _recent_tables[next(iter(_recent_tables))]
+    sheet, defects, digest = parsed
+    for defect in defects:
+        report(*defect)
+    return replace(sheet, options=options, report=report), digest
+
+
 def _make_table_reader(
     name: str, format_: str, recognises: Callable[[bytes], bool], open_sheet: SheetOpener
 ) -> Reader:
     def read_table(source: Source, options: Options) -> Trace:
-        def find_digest() -> str:
-            is_read_by_path = format_ == "Parquet" and source.uncompressed_path
-            return digest_of(Path(source.path)).hexdigest() if is_read_by_path else source.sha256
-
         table = Table()
-        return build_trace(open_sheet(source, options, table.problem), table, format_, find_digest)
+        sheet, digest = _parse_table(source, options, table.problem, open_sheet)
+        return build_trace(sheet, table, format_, digest)
 
     options = {*TABLE_OPTIONS, "censored"} - (set() if format_ == "workbook" else {"sheet"})
     return Reader(

@@ -6,11 +6,13 @@ A single cell can be ambiguous, as 1,500 and 3:59 are. The rest of its column us
 import math
 import re
 import unicodedata
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from decimal import Decimal
 from functools import cached_property
 
 import numpy as np
+from numpy.typing import NDArray
 
 from spn.core.arrays import Floats, Ints
 from spn.core.errors import DataError, SpnError, make_error
@@ -32,6 +34,7 @@ from spn.traces.tables.notation import (
     is_number,
 )
 from spn.traces.tables.sheet import Sheet
+from spn.traces.tables.texts import Texts, read_digits
 
 MAX_ROUNDING = 0.01  # relative change of a duration that is reported
 MAX_PRECISE_NS = 2.0**45  # smaller doubles resolve 0.01 ns
@@ -42,6 +45,9 @@ _CUT_SHORT = re.compile(r"(?i)timed?[ _-]?out|\d ?\w*\+$")
 _MIN_WORKING_DAYS = 10  # cells, which calendar days would give with a probability of 3 ** -10
 _ISO_PART = re.compile(r"([\d.,]+)([WDHMS])")
 _MARKS = {"point": ".", "comma": ","}
+# The forms of the numbers whose digits fit into 64 bits, by their decimal mark
+_PLAIN = {m: re.compile(rf"0{{1,19}}|(?=.{{3,20}}$)0+\{m}(0+)") for m in ".,"}
+_PLAIN[""] = re.compile(r"0{1,19}()")
 _OTHER_MARK = {".": ",", ",": "."}
 
 
@@ -52,7 +58,12 @@ class Series:
     sheet: Sheet
     column: Column
     texts: Sequence[str]
-    lines: Sequence[int]
+    lines: Sequence[int] | Ints
+
+    def restore_rows(self) -> Series:
+        """Return the column with the rows that ``where`` has left out."""
+        sheet = replace(self.sheet, chosen=None)
+        return Series(sheet, self.column, sheet.read_column(self.column.index), sheet.lines)
 
     def make_error(self, row: int, problem: str, help: str, code: str = "E0807") -> SpnError:
         """Build the error for one cell."""
@@ -63,6 +74,25 @@ class Series:
 
 def parse_floats(texts: Sequence[str], mark: str = "") -> Floats:
     """Parse numbers, with NaN for any other text. `mark` is the decimal mark, if it is known."""
+    if not isinstance(texts, Texts):
+        return _parse_each_float(texts, mark)
+    values = np.full(len(texts), math.nan)
+    for rows, digits, decimals in _read_plain_numbers(texts, mark):
+        # The quotient of two exact doubles is rounded correctly.
+        values[rows] = np.where(digits < 2**53, digits / 10.0**decimals, math.nan)
+    others = np.isnan(values)
+    values[others] = _parse_each_float(list(texts[others]), mark)
+    return values
+
+
+def _read_plain_numbers(texts: Texts, mark: str) -> Iterator[tuple[Ints, NDArray[np.uint64], int]]:
+    """Yield the rows of each form such as 000.00, their digits as integers, and the decimals."""
+    for form, rows, cells in texts.group_by_form(_PLAIN[mark]):
+        positions = [i for i, character in enumerate(form[0]) if character == "0"]
+        yield rows, read_digits(cells, positions), len(form[1] or "")
+
+
+def _parse_each_float(texts: Sequence[str], mark: str) -> Floats:
     if mark != ",":
         try:
             return np.fromiter(map(float, texts), float, len(texts))
@@ -113,7 +143,7 @@ def find_mark(series: Series) -> str:
     sheet = series.sheet
     if mark := _MARKS.get(sheet.options.get("decimal", "")):
         return mark
-    joined = "\n".join(series.texts)
+    joined = "\n".join(Texts.of(series.texts).forms[0])
     # With a fixed number of decimals, 998 would not stand beside 1,057.
     has_hundreds = re.search(r"\n\d{3}\n", f"\n{joined}\n") is not None
     expects_points = sheet.is_typed or not (has_hundreds or sheet.separator == ";")
@@ -128,7 +158,7 @@ def find_mark(series: Series) -> str:
     number = next(iter(_list_numbers([series.texts[row]])))
     if has_hundreds if "," in number else expects_points:
         return "."
-    others = {_find_stated_mark(cells) for _, cells in sheet.sample} - {""}
+    others = {_find_stated_mark(cells) for cells in zip(*sheet.sample, strict=True)} - {""}
     if len(others) == 1:
         return others.pop()
     decimal = number.replace(",", ".")
@@ -152,19 +182,27 @@ def parse_durations(series: Series, scale: int | None) -> Ints:
     `scale` is the nanoseconds per unit, for cells that state none. Raises DataError if a unit is
     unknown (E0806) or a cell is no duration (E0807).
     """
-    mark = find_mark(series)
+    texts = Texts.of(series.texts)
+    mark = find_mark(replace(series, texts=texts))
+    result = np.full(len(texts), NO_TIME)
+    for rows, digits, decimals in _read_plain_numbers(texts, mark):
+        factor, remainder = divmod(scale or 0, 10**decimals)
+        if factor and not remainder and int(digits.max()) * factor < MAX_TIME_NS:
+            result[rows] = digits.astype(np.int64) * factor
+    rows = np.flatnonzero(result == NO_TIME)
     with np.errstate(over="ignore", invalid="ignore"):
-        exact = parse_floats(series.texts, mark) * (scale or math.nan)
+        exact = parse_floats(texts[rows], mark) * (scale or math.nan)
         times = np.rint(exact)
         # Doubles resolve neither near-ties nor the nanoseconds of a Unix time.
         is_plain = (np.abs(exact) < MAX_PRECISE_NS) & (
             np.abs(times - exact) < np.minimum(0.49, MAX_ROUNDING * np.abs(exact))
         )
     is_plain |= exact == 0
-    result = np.where(is_plain, times, 0).astype(np.int64)
-    rows = np.flatnonzero(~is_plain).tolist()
-    reader = _DurationReader(series, scale, mark)
-    result[rows] = [reader.read(row) for row in rows]
+    result[rows[is_plain]] = times[is_plain]
+    rows = rows[~is_plain]
+    result[rows] = list(
+        map(_DurationReader(series, scale, mark).read, rows.tolist(), texts[rows], strict=True)
+    )
     return result
 
 
@@ -188,8 +226,7 @@ class _DurationReader:
         self.series.sheet.report("days read as 8 working hours, and weeks as 5 such days", example)
         return CELL_UNITS | {"d": 8 * UNITS["h"], "w": 40 * UNITS["h"]}
 
-    def read(self, row: int) -> int:
-        text = self.series.texts[row]
+    def read(self, row: int, text: str) -> int:
         if text in self.known:
             return self.known[text]
         exact = self._parse(row, unicodedata.normalize("NFKC", text))  # as of full-width digits

@@ -25,6 +25,7 @@ from spn.traces.tables.meaning import Meaning, Reading
 from spn.traces.tables.notation import LOWER_BOUND, MISSING
 from spn.traces.tables.roles import Sample
 from spn.traces.tables.selection import list_conditions, make_matcher, parse_condition
+from spn.traces.tables.texts import Texts
 from spn.traces.tables.times import Loaded, Times
 
 MAX_AGE = 10  # of a row without an end, relative to the longest complete duration
@@ -147,24 +148,20 @@ def list_unfinished(column: Column, texts: Collection[str], duration: Column) ->
 
 def require_finished(series: Series, meaning: Meaning, times: Times, flags: Flags) -> None:
     """Raise DataError (E0806) if a row with a status such as Running has a duration and no mark."""
-    states = list_unfinished(series.column, dict.fromkeys(series.texts), meaning.columns[0])
+    texts = Texts.of(series.texts)
+    states = list_unfinished(series.column, texts.distinct[0], meaning.columns[0])
     if not (unfinished := _leave_out_selected(series, states)):
         return
     is_timed = (times.durations >= 0).all(axis=1)
     # A row that was cut off has had its time, even if the table does not state it.
     cut = [s for s in unfinished if _TRUE.fullmatch(s) or _TIMED_OUT.fullmatch(_simplify(s))]
-    cases = zip(times.rows.tolist(), is_timed.tolist(), strict=True)
-    rows = [
-        r
-        for r, timed in cases
-        if series.texts[r] in (unfinished if timed else cut) and not flags[r]
-    ]
-    if not rows:
+    is_unfinished = texts.test(unfinished.__contains__)[times.rows] & is_timed
+    is_unfinished |= texts.test(cut.__contains__)[times.rows]
+    if not len(rows := times.rows[is_unfinished & ~flags[times.rows]]):
         return
     title = series.column.text
-    found = "|".join(sorted({series.texts[row] for row in rows}, key=unfinished.index))
-    flagged = (series.texts[row] for row in np.flatnonzero(flags).tolist())
-    marked = "|".join(dict.fromkeys([*flagged, found]))
+    found = "|".join(texts[rows].distinct[0])
+    marked = "|".join(dict.fromkeys([*texts[flags].distinct[0], found]))
     raise _make_question(
         f"{series.sheet.path} has {count(len(rows), 'unfinished row')} ({title} {found}, first in "
         f"line {series.lines[rows[0]]}), so {meaning} may be only the time so far",
@@ -195,7 +192,7 @@ def require_no_limit(sample: Sample, meaning: Meaning, times: Times, chosen: Int
     condition = f"{meaning}>={amount}"
     rest = f"{meaning}<{amount}" if meaning.reading is Reading.CELLS else ""
     labels = {c: texts for c, texts in sample.texts.items() if c not in meaning.columns}
-    if marker := _find_marker(labels, rows[rows < len(sheet.sample)].tolist()):
+    if marker := _find_marker(labels, rows[rows < sheet.sample_size].tolist()):
         column, value = marker
         if not _leave_out_selected(Series(sheet, column, [], []), [value]):
             return
@@ -242,20 +239,20 @@ def _leave_out_selected(series: Series, states: Iterable[str]) -> list[str]:
 
 def parse_flags(series: Series, relation: str, value: str) -> Flags:
     """Return which rows meet the condition, or without one, which have 1 or yes."""
+    texts = Texts.of(series.texts)
     if relation:
-        marked = np.array(list(map(make_matcher(relation, value), series.texts)))
+        marked = texts.test(make_matcher(relation, value))
         if not marked.any():
             problem = f"no row of {series.sheet.path} has {series.column.text}{relation}{value}"
             raise make_meaning_error(
                 problem, help="name a value that marks a duration as cut short"
             )
         return marked
-    flags = {text: bool(_TRUE.fullmatch(text)) for text in set(series.texts)}
-    for row, text in enumerate(series.texts):
-        if not (flags[text] or _FALSE.fullmatch(text)):
-            help = f"mark durations that were cut short with 1, or name their value, as in {series.column.text}=VALUE"
-            raise series.make_error(row, "is neither 0 nor 1", help)
-    return np.array([flags[text] for text in series.texts], dtype=bool)
+    flags = texts.test(_TRUE.fullmatch)
+    if not (is_valid := flags | texts.test(_FALSE.fullmatch)).all():
+        help = f"mark durations that were cut short with 1, or name their value, as in {series.column.text}=VALUE"
+        raise series.make_error(int(is_valid.argmin()), "is neither 0 nor 1", help)
+    return flags
 
 
 def find_rows_at_limit(series: Series, times: Times, value: str) -> Ints:
@@ -272,6 +269,8 @@ def find_rows_at_limit(series: Series, times: Times, value: str) -> Ints:
 
 def strip_bounds(series: Series, flags: Flags) -> Series:
     """Read a cell such as >1000 as 1000, in the rows that are censored."""
+    if not Texts.of(series.texts)[flags].test(LOWER_BOUND.fullmatch).any():
+        return series
     texts = list(series.texts)
     for row in np.flatnonzero(flags).tolist():
         if bound := LOWER_BOUND.fullmatch(texts[row]):

@@ -3,11 +3,12 @@
 import math
 import re
 from collections.abc import Mapping
+from itertools import compress
 
 import numpy as np
 
 from spn.core.arrays import Flags, Floats
-from spn.core.grouping import group_pairs
+from spn.core.grouping import index_items
 from spn.core.shell import quote
 from spn.traces.errors import advise_option, make_meaning_error
 from spn.traces.labels import is_index, is_step_time, parse_label
@@ -174,7 +175,7 @@ def _read_clock(sample: Sample, duration: Column) -> Floats:
             and read_timestamp(texts[0]) >= 0
         ):
             return np.array([read_timestamp(text) for text in texts])
-    return np.full(len(sample.sheet.sample), math.nan)
+    return np.full(sample.sheet.sample_size, math.nan)
 
 
 def report_groups(
@@ -182,19 +183,22 @@ def report_groups(
 ) -> None:
     """Report a column, such as a batch size, that splits the durations into distinct groups."""
     valid = values > 0
+    ascending = np.argsort(values[valid])
     for column in (c for c in cells if c.scale is None):
-        labels = np.array(cells[column], dtype=object)[valid]
-        groups = group_pairs(zip(labels.tolist(), values[valid].tolist(), strict=True))
-        quartiles = {
-            label: np.quantile(group, [0.25, 0.5, 0.75])
-            for label, group in groups.items()
-            if len(group) >= MIN_GROUP
-        }
-        order = sorted(quartiles, key=lambda label: quartiles[label][1])
-        if order and quartiles[order[-1]][0] > GROUP_RATIO * quartiles[order[0]][2]:
-            ratio = quartiles[order[-1]][1] / quartiles[order[0]][1]
+        positions = index_items(dict.fromkeys(compress(cells[column], valid)))
+        codes = np.fromiter(map(positions.__getitem__, compress(cells[column], valid)), np.intp)
+        sizes = np.bincount(codes)
+        if len(large := np.flatnonzero(sizes >= MIN_GROUP)) == 0:
+            continue
+        ordered = values[valid][ascending[np.argsort(codes[ascending], kind="stable")]]
+        places = (np.cumsum(sizes) - sizes)[large] + np.outer([0.25, 0.5, 0.75], sizes[large] - 1)
+        low, median, high = np.interp(places, np.arange(len(ordered)), ordered)
+        fast, slow = np.argsort(median, kind="stable")[[0, -1]]
+        if low[slow] > GROUP_RATIO * high[fast]:
+            ratio = median[slow] / median[fast]
+            labels = list(positions)
             report(
                 "ranks that differ" if column == rank else POOLED_GROUPS,
-                f"{column.text} {order[-1]} takes {ratio:.3g} times as long as {order[0]}",
+                f"{column.text} {labels[large[slow]]} takes {ratio:.3g} times as long as {labels[large[fast]]}",
                 column=column.text,
             )

@@ -22,6 +22,7 @@ from spn.traces.tables.notation import (
     classify,
     split_timestamp,
 )
+from spn.traces.tables.texts import Texts, read_digits
 
 DAY = CELL_UNITS["d"]
 _EPOCH = datetime(1970, 1, 1)
@@ -30,8 +31,9 @@ _MICROSECOND = timedelta(microseconds=1)
 _MEANINGS = {"dmy": "day/month/year", "mdy": "month/day/year", "ymd": "year/month/day"}
 _OFFSET = re.compile(r"([+-])(\d\d?):?(\d\d)?")
 _UTC_NAMES = ("Z", "UTC", "GMT")
-_LOCAL_TIMES = re.compile(
-    r"(?:(?:(?:19|20)\d\d-\d\d-\d\d[ T]\d\d:\d\d(?::\d\d(?:\.\d{1,6})?)?)?\n)*+", re.ASCII
+_ISO_FORM = re.compile(
+    r"(?P<local>0000-00-00(?:[ T]00:00(?::00(?:[.,]0{1,6})?)?)?)"
+    r"(?:(?<=[.,]0{6})0{1,3})?(?P<zone>(?<=.{16})(?:Z|[+-]00:?00))?"
 )
 _MAX_CLOCKS = 1 << 17  # more than the seconds of a day
 
@@ -43,6 +45,10 @@ def derive_from_dates(columns: Sequence[Series], derive: Callable[..., Ints]) ->
     both, and `derive`, which takes one array per column, gives different results for them.
     """
     orders, example = _list_orders(columns)
+    if len(orders) > 1 and columns[0].sheet.chosen is not None:
+        # Every selection of rows must be read in the same order.
+        whole, _ = _list_orders([series.restore_rows() for series in columns])
+        orders = [order for order in orders if order in whole] or orders
     readings = []
     for order in orders:
         reader = _DateReader(order)
@@ -61,8 +67,11 @@ def _list_orders(columns: Sequence[Series]) -> tuple[list[str], tuple[Series, in
     dates: dict[tuple[str, ...], tuple[Series, int]] = {}
     known = set()
     for series in columns:
-        for row, text in enumerate(series.texts):
-            if (text[4:5] != "-" or not text[:4].isdigit()) and text.partition(" ")[0] not in known:
+        texts = Texts.of(series.texts)
+        forms, codes = texts.forms
+        rows = np.flatnonzero(np.array([form[:5] != "0000-" for form in forms], dtype=bool)[codes])
+        for row, text in zip(rows.tolist(), texts[rows], strict=True):
+            if text.partition(" ")[0] not in known:
                 match = NUMERIC_DATE.search(text)
                 if match and len(match[1]) < 4:
                     dates.setdefault(match.groups(), (series, row))
@@ -105,7 +114,7 @@ class _DateReader:
         self.clocks: dict[str, tuple[int, str]] = {}
 
     def read(self, series: Series) -> Ints:
-        if (plain := self._read_plain(series.texts)) is not None:
+        if (plain := self._read_iso(Texts.of(series.texts))) is not None:
             return plain
         times = []
         for row, text in enumerate(series.texts):
@@ -131,17 +140,34 @@ class _DateReader:
             times.append(time)
         return np.array(times, dtype=np.int64)
 
-    def _read_plain(self, texts: Sequence[str]) -> Ints | None:
-        """Convert a whole column at once, if it has only valid local times in ISO 8601."""
-        if self.zones.keys() - {""} or not _LOCAL_TIMES.fullmatch("\n".join([*texts, ""])):
+    def _read_iso(self, texts: Texts) -> Ints | None:
+        """Convert a whole column at once, if it has only valid, comparable times in ISO 8601."""
+        forms, _ = texts.forms
+        if not all(_ISO_FORM.fullmatch(form) or form in MISSING - {"#DIV/0!"} for form in forms):
             return None
-        try:
-            times = np.array(texts, dtype="datetime64[ns]")
-        except ValueError:
-            return None
-        if first := next(filter(None, texts), ""):
-            self.zones.setdefault("", first)
-        return np.where(np.isnat(times), NO_TIME, times.astype(np.int64))
+        times = np.full(len(texts), NO_TIME)
+        zones = dict(self.zones)
+        for form, rows, cells in texts.group_by_form(_ISO_FORM):
+            zones.setdefault("UTC" if form["zone"] else "", texts[rows[0]])
+            if "," in form[0]:
+                cells[:, form[0].index(",")] = ord(".")
+            local = cells[:, : form.end("local")].view(f"S{form.end('local')}")[:, 0]
+            try:
+                microseconds = local.astype("datetime64[us]").view(np.int64)
+            except ValueError:
+                return None
+            if len(zones) > 1 or np.abs(microseconds).max() >= (MAX_TIME_NS - DAY) / 1000:
+                return None
+            times[rows] = microseconds * 1000
+            if form["zone"] not in (None, "Z"):
+                sign = form.start("zone")
+                hours, minutes = (read_digits(cells, (i, i + 1)) for i in (sign + 1, -2))
+                if hours.max() >= 24 or minutes.max() >= 60:
+                    return None
+                offsets = (60 * hours + minutes).astype(np.int64) * UNITS["min"]
+                times[rows] += offsets if form[0][sign] == "-" else -offsets
+        self.zones = zones
+        return times
 
     def _parse(self, text: str) -> tuple[int, str]:
         day, _, clock = text.partition(" ")

@@ -9,7 +9,8 @@ import numpy as np
 from spn.core.files import import_pyarrow
 from spn.traces.errors import make_damage_error
 from spn.traces.files import PARQUET, Options, Source
-from spn.traces.tables.sheet import Report, Row, Sheet
+from spn.traces.tables.grid import Grid, Row, pack_rows
+from spn.traces.tables.sheet import Report, Sheet
 
 _BATCH = 1 << 14  # rows
 
@@ -24,8 +25,8 @@ def open_frame(frame: Any, name: str, options: Options, report: Report) -> Sheet
     else:  # that of another library, such as Polars
         columns = [frame[title] for title in frame.columns]
     titles = [str(title).strip() for title in frame.columns]
-    rows = _list_rows([[_list_cells(column) for column in columns]])
-    return Sheet(path=name, titles=titles, rows=rows, options=options, report=report, is_typed=True)
+    grid = Grid(pack_rows(_list_rows([[_list_cells(column) for column in columns]])))
+    return Sheet(path=name, titles=titles, grid=grid, options=options, report=report, is_typed=True)
 
 
 def _list_cells(column: Any) -> list[Any]:
@@ -62,9 +63,9 @@ def open_parquet(source: Source, options: Options, report: Report) -> Sheet:
         except (pyarrow.ArrowException, OSError) as error:
             raise make_damage_error(source.path, "Parquet file", error, "write it again") from None
 
-    rows = _list_rows(read_batches())  # The sheet reads the first rows, and so the titles.
+    grid = Grid(pack_rows(_list_rows(read_batches())))  # This also reads the titles.
     return Sheet(
-        path=source.path, titles=titles, rows=rows, options=options, report=report, is_typed=True
+        path=source.path, titles=titles, grid=grid, options=options, report=report, is_typed=True
     )
 
 

@@ -200,7 +200,7 @@ def _interpret(sample: Sample, column: Column, *, is_named: bool) -> Meaning:
     if is_named and may_be_instants:
         example = f"if {column.text} holds points in time, give --column {quote(diff)}"
         sample.sheet.report("column read as durations", example)
-    is_sorted = is_rising and (sample.is_clock(column) or len(sample.sheet.sample) >= _MIN_SORTED)
+    is_sorted = is_rising and (sample.is_clock(column) or sample.sheet.sample_size >= _MIN_SORTED)
     if is_named or "counts" in sample.sheet.options or not (is_sorted or may_be_instants):
         return meaning
     doubt = "keeps rising, so it may be sorted or" if is_sorted else "may hold durations or be"

@@ -4,6 +4,7 @@ import re
 from collections import Counter
 from collections.abc import Iterable
 from enum import Enum, auto
+from functools import lru_cache
 from itertools import islice
 
 from spn.traces.labels import CELL_UNITS
@@ -72,6 +73,7 @@ def split_timestamp(text: str) -> tuple[str, re.Match[str] | None]:
     return _WEEKDAY.sub("", date.strip()), time
 
 
+@lru_cache(maxsize=4096)  # The first rows are examined for each format and separator.
 def classify(text: str) -> Content:
     """Return what one cell states."""
     if is_number(text) or NUMBER.fullmatch(text):

@@ -1,6 +1,6 @@
 """Conversion of a table of durations or events to a trace."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator
 from typing import Any
 
 import numpy as np
@@ -8,7 +8,6 @@ import numpy as np
 from spn.core.arrays import Flags, Ints
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import list_first
-from spn.core.grouping import index_items
 from spn.traces.arrivals import describe_change, describe_quiet_days, find_hourly_rates
 from spn.traces.classify import by_name, find_pattern
 from spn.traces.errors import advise_option, make_meaning_error
@@ -17,6 +16,7 @@ from spn.traces.ranks import Position
 from spn.traces.readers.log_parts import Parts, classify_part, combine_parts
 from spn.traces.records import (
     CHANGING_RATE,
+    NEGATIVE_DURATION,
     NO_END,
     NO_TIME,
     QUIET_DAYS,
@@ -50,17 +50,18 @@ from spn.traces.tables.roles import Roles, Sample, find_roles, find_work_rates
 from spn.traces.tables.selection import load_columns, select_rows
 from spn.traces.tables.sheet import Report, Sheet
 from spn.traces.tables.steps import with_ranks_and_steps
+from spn.traces.tables.texts import Texts
 from spn.traces.tables.times import Loaded, Times, read_times
 
 MAX_COUNTED = 20_000_000  # durations in a table of frequencies
 
 
-def build_trace(sheet: Sheet, table: Table, format_: str, digest: Callable[[], str]) -> Trace:
+def build_trace(sheet: Sheet, table: Table, format_: str, digest: str) -> Trace:
     """Build the trace of a sheet that reports its defects to `table`.
 
     Raises DataError if the table can be read in several ways (E0806) or a cell is invalid (E0807).
     """
-    if not sheet.sample:
+    if not sheet.sample_size:
         raise make_error(
             DataError, "E0803", f"{sheet.path} holds no durations: it has no rows of data"
         )
@@ -90,7 +91,7 @@ def build_trace(sheet: Sheet, table: Table, format_: str, digest: Callable[[], s
     about = _describe(sample, meaning, roles, times, flags)
     if counts:
         times = _repeat_rows(times, meaning, loaded[counts])
-    rows = np.repeat(times.rows, times.durations.shape[1])
+    rows = times.list_rows()
     about["timers"] = _read_timers(timers, loaded, rows)
     about["lines"] = np.asarray(loaded[used[0]].lines)[rows]
     if flags.any():
@@ -105,19 +106,25 @@ def build_trace(sheet: Sheet, table: Table, format_: str, digest: Callable[[], s
         about["open"] = OpenRows(entries, ages[rows[entries]], owners, used[0].text)
     _add_records(table, (names, operations), meaning, roles, loaded, times)
     step = roles.step if meaning.reading is not Reading.ARRIVALS else None
-    steps = parse_integers(loaded[step].texts)[rows] if step else np.full(len(rows), -1)
-    origin = Origin(path=sheet.path, format=format_, events=len(rows), sha256=digest(), about=about)
-    return with_ranks_and_steps(table, np.column_stack([ranks[rows], steps]), origin)
+    steps = parse_integers(loaded[step].texts)[rows] if step else None
+    origin = Origin(path=sheet.path, format=format_, events=len(rows), sha256=digest, about=about)
+    return with_ranks_and_steps(table, None if ranks is None else ranks[rows], steps, origin)
 
 
 def _list_samples(operations: Ints, is_named: bool) -> Iterator[Ints | slice]:
     """Yield the entries of each operation, and all entries if the names may only label the rows."""
-    sizes = np.bincount(operations)
-    if len(sizes) == 1 or is_named or 2 * len(sizes) > len(operations):
+    is_single = not operations.any()
+    if is_single or is_named or 2 * (operations.max() + 1) > len(operations):
         yield slice(None)
-    if len(sizes) > 1:
-        groups = np.split(np.argsort(operations, kind="stable"), np.cumsum(sizes))
-        yield from (entries for entries in groups if len(entries) > MIN_LEVELS)
+    if not is_single:
+        yield from (own for _, own in _group_entries(operations) if len(own) > MIN_LEVELS)
+
+
+def _group_entries(operations: Ints) -> Iterator[tuple[int, Ints]]:
+    """Yield each operation that occurs, with its positions."""
+    ends = np.cumsum(np.bincount(operations))
+    groups = np.split(np.argsort(operations, kind="stable"), ends)
+    return ((code, own) for code, own in enumerate(groups) if len(own))
 
 
 def _find_counts(sample: Sample) -> Column | None:
@@ -156,8 +163,8 @@ def _describe(
     report = sample.sheet.report
     clock_factor = 1.0
     if meaning.reading in (Reading.CELLS, Reading.DIFFERENCE):
-        first = times.durations[: len(sample.sheet.sample)]
-        seconds = np.full(len(sample.sheet.sample), np.nan)  # The last row may have been a total.
+        first = times.durations[: sample.sheet.sample_size]
+        seconds = np.full(sample.sheet.sample_size, np.nan)  # The last row may have been a total.
         seconds[: len(first)] = np.where(first == NO_TIME, np.nan, first / 1e9).sum(axis=1)
         clock_factor = check_rows(
             sample, meaning.columns[0], roles, seconds, censored[: len(seconds)]
@@ -222,10 +229,12 @@ def shuffle_counted(series: Series) -> Ints:
     return np.random.default_rng(0).permutation(rows)
 
 
-def _read_ranks(roles: Roles, loaded: Loaded, count: int) -> tuple[Ints, dict[int, Position]]:
+def _read_ranks(
+    roles: Roles, loaded: Loaded, count: int
+) -> tuple[Ints | None, dict[int, Position]]:
     """Return the rank of each row, and the position of each rank. Names are numbered."""
     if not (roles.rank or roles.position):
-        return np.full(count, -1), {}
+        return None, {}
     texts = loaded[roles.rank].texts if roles.rank else [""] * count
     keys = list(zip(texts, *(loaded[c].texts for c in roles.position.values()), strict=True))
     hosts: dict[str, int] = {}
@@ -247,12 +256,6 @@ def _read_ranks(roles: Roles, loaded: Loaded, count: int) -> tuple[Ints, dict[in
     return np.array([ranks[key] for key in keys], dtype=np.int64), positions
 
 
-def _encode(texts: Sequence[str]) -> tuple[list[str], Ints]:
-    """Return the distinct texts, and the position of each text among them."""
-    positions = index_items(dict.fromkeys(texts))
-    return list(positions), np.array([positions[text] for text in texts], dtype=np.int64)
-
-
 def _name_operations(
     sample: Sample, meaning: Meaning, roles: Roles, loaded: Loaded, rows: Ints
 ) -> tuple[list[str], Ints]:
@@ -264,14 +267,14 @@ def _name_operations(
             np.arange(len(meaning.columns)), len(rows)
         )
     if meaning.reading is Reading.ARRIVALS:
-        return [str(meaning)], np.zeros(len(rows), dtype=np.int64)
+        return [str(meaning)], np.zeros(len(rows), dtype=np.int32)
     if meaning.reading is Reading.DIFFERENCE:
         default = str(meaning) if "column" in sample.sheet.options else "duration"
     elif meaning.reading is Reading.TOTAL and not first.scale and sample.has_timestamps(first):
         default = "step"
     if roles.operation is None:
-        return [default], np.zeros(len(rows), dtype=np.int64)
-    names, codes = _encode(loaded[roles.operation].texts)
+        return [default], np.zeros(len(rows), dtype=np.int32)
+    names, codes = Texts.of(loaded[roles.operation].texts).distinct
     names = [name or ("(no name)" if any(names) else default) for name in names]
     return names, codes[rows]
 
@@ -286,36 +289,47 @@ def _add_records(
 ) -> None:
     """Add the positive durations to the table, and report the others."""
     names, operations = named
-    rows = np.repeat(times.rows, times.durations.shape[1])
+    rows = times.list_rows()
     durations = times.durations.ravel()
     series = [loaded[column] for column in meaning.columns]
-    for entry in np.flatnonzero(durations <= 0).tolist():
-        name = names[operations[entry]]
-        row = rows[entry]
-        problem = "negative duration"
-        if durations[entry] == 0:
-            problem = ZERO_DURATION
-            table.zeros[name].append(entry)
-        elif times.ages is not None and times.ages[row] != NO_TIME:
-            problem = NO_END
-        elif durations[entry] == NO_TIME:
-            is_empty = any(s.texts[row] in MISSING - {"nan"} for s in series)
-            problem = "empty cell, left out" if is_empty else "duration that is not finite"
-        table.problem(problem, f"{name} in line {series[0].lines[row]}")
+    unknown = np.flatnonzero(durations == NO_TIME)
+    is_open = (
+        np.zeros(len(unknown), dtype=bool)
+        if times.ages is None
+        else times.ages[rows[unknown]] != NO_TIME
+    )
+    cells = (Texts.of(s.texts)[rows[unknown]] for s in series)
+    is_empty = np.any([texts.test((MISSING - {"nan"}).__contains__) for texts in cells], axis=0)
+    defects = {
+        ZERO_DURATION: np.flatnonzero(durations == 0),
+        NEGATIVE_DURATION: np.flatnonzero((durations < 0) & (durations != NO_TIME)),
+        NO_END: unknown[is_open],
+        "empty cell, left out": unknown[~is_open & is_empty],
+        "duration that is not finite": unknown[~is_open & ~is_empty],
+    }
+    for first, problem in sorted((found[0], what) for what, found in defects.items() if len(found)):
+        example = f"{names[operations[first]]} in line {series[0].lines[rows[first]]}"
+        table.problem(problem, example, len(defects[problem]))
+    zeros = defects[ZERO_DURATION]
+    for code, own in _group_entries(operations[zeros]):
+        table.zeros[names[code]] = zeros[own].tolist()
     entries = np.flatnonzero(durations > 0)
-    rows = rows[entries]
-    labels = np.array([_add_label(table, name, bool(roles.device)) for name in names], dtype=int)
-    devices, threads = _encode(loaded[roles.device].texts) if roles.device else ([""], None)
+    labels = np.array(
+        [_add_label(table, name, bool(roles.device)) for name in names], dtype=np.int32
+    )
+    devices, threads = (
+        Texts.of(loaded[roles.device].texts).distinct if roles.device else ([""], None)
+    )
     for device in devices:
         table.thread(device, "")
     sizes, groups = (
-        parse_integers(loaded[column].texts)[rows] if column else -1
+        parse_integers(loaded[column].texts)[rows[entries]] if column else -1
         for column in (roles.bytes, roles.group)
     )
     table.extend(
         len(entries),
         label=labels[operations[entries]],
-        thread=0 if threads is None else threads[rows],
+        thread=0 if threads is None else threads[rows[entries]],
         start_ns=NO_TIME if times.starts is None else times.starts[entries],
         duration_ns=durations[entries],
         bytes=sizes,

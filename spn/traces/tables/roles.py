@@ -62,7 +62,7 @@ class Sample:
     def __init__(self, sheet: Sheet) -> None:
         self.sheet = sheet
         self.header = parse_header(sheet.titles)
-        self.texts = {c: [cells[c.index] for _, cells in sheet.sample] for c in self.header}
+        self.texts = dict(zip(self.header, sheet.sample, strict=True))
         self.contents = {column: classify_column(texts) for column, texts in self.texts.items()}
         self._numbers: dict[Column, Floats] = {}
 
@@ -73,6 +73,8 @@ class Sample:
             if self.contents[column] is Content.CLOCK:
                 clocks = map(CLOCK.fullmatch, texts)
                 numbers = np.array([float(read_clock(c)) / 1e9 if c else np.nan for c in clocks])
+            elif self.contents[column] is Content.DATE:
+                numbers = np.full(len(texts), np.nan)
             else:
                 numbers = parse_floats(texts)
             self._numbers[column] = numbers
@@ -95,7 +97,7 @@ class Sample:
     @cached_property
     def first_rank(self) -> Flags:
         """A mask of the rows of the first rank."""
-        ranks = self.texts[self.rank] if self.rank else [""] * len(self.sheet.sample)
+        ranks = self.texts[self.rank] if self.rank else [""] * self.sheet.sample_size
         return np.array([rank == ranks[0] for rank in ranks], dtype=bool)
 
     @cached_property

@@ -3,8 +3,6 @@
 import operator
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import replace
-from itertools import compress, islice
 
 import numpy as np
 
@@ -17,14 +15,13 @@ from spn.traces.tables.cells import Series, parse_durations, parse_numbers
 from spn.traces.tables.columns import Column, find_column, parse_header
 from spn.traces.tables.dates import derive_from_dates
 from spn.traces.tables.notation import MISSING, Content, classify, classify_column, is_number
-from spn.traces.tables.sheet import Row, Sheet
+from spn.traces.tables.sheet import EXAMINED_ROWS, Sheet
 
 _CONDITION = re.compile(r"\s*(.+?)\s*(==?|!=|[<>]=?)\s*(.*?)\s*")
 # The word is part of a value, as in "Team=R and D", unless another condition follows.
 _AND = re.compile(r"\s+and\s+(?=(?:(?!\sand\s)[^=<>])+[=<>])")
 _ORDERS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 _LISTED_VALUES = 10
-_BLOCK = 500  # rows; more would give the garbage collector work
 
 
 def select_rows(sheet: Sheet) -> Sheet:
@@ -33,14 +30,14 @@ def select_rows(sheet: Sheet) -> Sheet:
     Raises DataError if the condition is invalid (E0806), or no row meets it (E0803).
     """
     for text, column, relation, value in list_conditions(sheet):
-        seen = list(dict.fromkeys(cells[column.index] for _, cells in sheet.sample))
+        texts = sheet.read_column(column.index)
         if relation in _ORDERS:
-            rows = list(sheet.rows)
-            kept: Iterator[Row] = compress(rows, _compare(sheet, rows, column, relation, value))
+            kept = _compare(Series(sheet, column, texts, sheet.lines), relation, value)
         else:
-            kept = _filter(sheet.rows, column, make_matcher(relation, value))
-        sheet = replace(sheet, rows=kept)
-        if not sheet.sample:
+            kept = texts.test(make_matcher(relation, value))
+        sheet = sheet.select(kept)
+        if not kept.any():
+            seen, _ = texts[:EXAMINED_ROWS].distinct
             help = f"the column {column.text} has {list_first(seen, _LISTED_VALUES)}"
             raise make_error(DataError, "E0803", f"no row of {sheet.path} has {text}", help=help)
     return _leave_out_job_steps(sheet, parse_header(sheet.titles))
@@ -56,15 +53,11 @@ def list_conditions(sheet: Sheet) -> Iterator[tuple[str, Column, str, str]]:
 def _leave_out_job_steps(sheet: Sheet, header: Sequence[Column]) -> Sheet:
     """Keep one row for each job of Slurm, whose sacct also lists its steps, such as 5000.batch."""
     for column in (c for c in header if c.text in ("JobID", "JobIDRaw")):
-        steps = [line for line, cells in sheet.sample if "." in cells[column.index]]
-        if 0 < len(steps) < len(sheet.sample):
-            sheet.report("steps of jobs, left out", f"from line {steps[0]}")
-            return replace(sheet, rows=_filter(sheet.rows, column, lambda text: "." not in text))
+        is_step = sheet.read_column(column.index).test(lambda text: "." in text)
+        if 0 < is_step[:EXAMINED_ROWS].sum() < sheet.sample_size:
+            sheet.report("steps of jobs, left out", f"from line {sheet.lines[is_step.argmax()]}")
+            return sheet.select(~is_step)
     return sheet
-
-
-def _filter(rows: Iterable[Row], column: Column, is_kept: Callable[[str], bool]) -> Iterator[Row]:
-    return (row for row in rows if is_kept(row[1][column.index]))
 
 
 def parse_condition(text: str) -> tuple[str, str, str]:
@@ -88,9 +81,9 @@ def make_matcher(relation: str, value: str) -> Callable[[str], bool]:
     return lambda text: (normalise(text) in values) == (relation != "!=")
 
 
-def _compare(sheet: Sheet, rows: Sequence[Row], column: Column, relation: str, value: str) -> Flags:
+def _compare(series: Series, relation: str, value: str) -> Flags:
     """Compare numbers, durations or dates. A missing cell meets no condition."""
-    series = Series(sheet, column, [c[column.index] for _, c in rows], [line for line, _ in rows])
+    sheet, column = series.sheet, series.column
     kinds = {classify_column(series.texts), classify(value)}
     if Content.TEXT in kinds or (Content.DATE in kinds and len(kinds) > 1):
         message = f"the column {column.text} of {sheet.path} cannot be compared with {value!r}"
@@ -112,12 +105,7 @@ def _compare(sheet: Sheet, rows: Sequence[Row], column: Column, relation: str, v
 
 
 def load_columns(sheet: Sheet, columns: Iterable[Column]) -> dict[Column, Series]:
-    """Read all rows, and keep the cells of some columns."""
-    lines: list[int] = []
-    texts: dict[Column, list[str]] = {column: [] for column in columns}
-    while block := list(islice(sheet.rows, _BLOCK)):
-        lines += [line for line, _ in block]
-        for column, cells in texts.items():
-            index = column.index
-            cells.extend([row[index] for _, row in block])
-    return {column: Series(sheet, column, cells, lines) for column, cells in texts.items()}
+    """Return the cells of some columns."""
+    return {
+        c: Series(sheet, c, sheet.read_column(c.index), sheet.lines) for c in dict.fromkeys(columns)
+    }

@@ -1,20 +1,26 @@
 """The headings and the rows of data of a table, without its title, notes and totals."""
 
 import re
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
-from itertools import chain, islice, takewhile
+from dataclasses import dataclass, replace
+from functools import cached_property
+from itertools import chain, takewhile
 
+import numpy as np
+
+from spn.core.arrays import Flags, Ints
 from spn.core.errors import DataError, SpnError, make_error
 from spn.traces.errors import make_meaning_error
 from spn.traces.files import Options
 from spn.traces.labels import CELL_UNITS, is_index
 from spn.traces.tables.columns import OPERATION_COLUMNS, is_known_column
 from spn.traces.tables.footer import MAX_FOOTER, STATISTIC, TOTAL, find_footer
+from spn.traces.tables.grid import Batch, Block, Grid, Row, pack_rows
 from spn.traces.tables.notation import MISSING, is_number, is_value
+from spn.traces.tables.texts import Texts
 from spn.traces.tables.totals import MAX_WIDTH, Tally, refuse_stray_row
 
-Row = tuple[int, list[str]]  # line number and cells
 Report = Callable[..., object]  # takes the arguments of `Table.problem`
 
 TOP_ROWS = 100  # in which the header is looked for
@@ -27,19 +33,20 @@ _ANY_SUMMARY = re.compile(
 )
 _UNIT_CELL = re.compile(r"[\[(]?(?:in )?(.*?)[\])]?")
 _CLOCK_UNIT = re.compile(r"h*:?m+(:s+)?")
+_LONG_LABEL = 16  # bytes
 _LONGEST_UNIT = 10  # characters
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(kw_only=True)
 class Sheet:
-    """A table in any format, whose rows can be read once.
+    """A table in any format, or some of its rows.
 
     Attributes
     ----------
     titles : list of str
         The headings. The list is empty for a single column without one.
-    rows : iterator of (int, list of str)
-        The line number and the cells of each row, as many as there are headings.
+    grid : Grid
+        The cells, as many in each row as there are headings.
     options : mapping
         What the user says about the table; see ``TABLE_OPTIONS``.
     report : callable
@@ -50,27 +57,53 @@ class Sheet:
         Whether the file stores numbers as such, so that their notation is Python's.
     takes_options : bool
         Whether an error may advise one of the `options`.
-    sample : list of (int, list of str)
-        The first rows, which `rows` yields too.
+    chosen : ndarray or None
+        The rows of the grid that are selected, if not all are.
     """
 
     path: str
     titles: list[str]
-    rows: Iterator[Row]
+    grid: Grid
     options: Options
     report: Report
     separator: str = ""
     is_typed: bool = False
     takes_options: bool = True
-    sample: list[Row] = field(init=False)
+    chosen: Ints | None = None
 
     def __post_init__(self) -> None:
         for name, choices in _CHOICES.items():
             if self.options.get(name, choices[0]) not in choices:
                 message = f"{name} must be {' or '.join(map(repr, choices))}"
                 raise make_meaning_error(f"{message}, got {self.options[name]!r}")
-        self.sample = list(islice(self.rows, EXAMINED_ROWS))
-        self.rows = chain(self.sample, self.rows)
+
+    @cached_property
+    def lines(self) -> Ints:
+        """The line of each row."""
+        return self.grid.lines if self.chosen is None else self.grid.lines[self.chosen]
+
+    @cached_property
+    def sample_size(self) -> int:
+        """The number of rows in the sample."""
+        return min(len(self.lines), EXAMINED_ROWS)
+
+    @cached_property
+    def sample(self) -> list[list[str]]:
+        """The cells of the first rows, by column."""
+        columns = range(max(len(self.titles), 1))
+        if self.chosen is None:
+            return [self.grid.read_head(index, self.sample_size) for index in columns]
+        return [list(self.grid.read_column(i, self.chosen[:EXAMINED_ROWS])) for i in columns]
+
+    def read_column(self, index: int) -> Texts:
+        """Return the cells of a column."""
+        return self.grid.read_column(index, self.chosen)
+
+    def select(self, rows: Flags) -> Sheet:
+        """Return the sheet with some of its rows."""
+        return replace(
+            self, chosen=np.flatnonzero(rows) if self.chosen is None else self.chosen[rows]
+        )
 
 
 def find_header(rows: Sequence[Sequence[str]]) -> int | None:
@@ -136,15 +169,16 @@ def _is_known_unit(unit: str) -> bool:
     return unit in CELL_UNITS or unit.endswith(("/s", "/it")) or bool(_CLOCK_UNIT.fullmatch(unit))
 
 
-def separate_header(
-    rows: Iterator[Row], path: str, report: Report
-) -> tuple[list[str], Iterator[Row]]:
+def separate_header(batches: Iterator[Batch], path: str, report: Report) -> tuple[list[str], Grid]:
     """Return the headings of a table as people lay it out, and its rows of data.
 
     A row of units becomes part of the headings. Raises DataError if the table is empty (E0803) or
     has several columns and no header (E0806).
     """
-    top = list(islice(rows, TOP_ROWS))
+    top: list[Row] = []
+    while len(top) < TOP_ROWS and (batch := next(batches, None)) is not None:
+        top += batch
+    top, rest = top[:TOP_ROWS], top[TOP_ROWS:]
     if not top:
         raise make_error(DataError, "E0803", f"{path} holds nothing but comments")
     first_rows = [cells for _, cells in top]
@@ -154,7 +188,12 @@ def separate_header(
             message = f"{path} has {width} columns and no header"
             help = "add a header line that names them, and write one row for each measurement"
             raise make_meaning_error(message, help=help)
-        return [], ((line, [max(cells)]) for line, cells in chain(top, rows))
+        return [], Grid(
+            pack_rows(
+                (line, [max(cells)])
+                for line, cells in chain(top, rest, chain.from_iterable(batches))
+            )
+        )
     header = top[position]
     titles = [" ".join(title.split()) for title in header[1]]
     for line, cells in top[:position]:
@@ -167,7 +206,7 @@ def separate_header(
                 titles[i] = f"{titles[i]} ({unit})"
     above = [cells for _, cells in top[: len(top) - len(body)]]
     cleaner = _RowCleaner(path, header, above, [cells for _, cells in body], report)
-    return titles[cleaner.margin :], cleaner.clean(chain(body, rows))
+    return titles[cleaner.margin :], Grid(cleaner.clean(chain([body + rest], batches)))
 
 
 class _RowCleaner:
@@ -179,6 +218,7 @@ class _RowCleaner:
         self.path = path
         self.header_line, self.titles = header
         self.above = above  # These rows recur if files were joined, or printed in pages.
+        self.doubtful = {"", *(cells[0] for cells in above)}  # as the first cell of a row
         self.report = report
         self.width = len(self.titles)
         self.least = min([self.width, *map(len, body[: len(body) // 2 + 1])])
@@ -205,16 +245,17 @@ class _RowCleaner:
             may_name_operations=not self.has_labels,
         )
 
-    def clean(self, rows: Iterator[Row]) -> Iterator[Row]:
+    def clean(self, batches: Iterable[Batch]) -> Iterator[Block]:
         # The last rows are held back, with enough data above them to compare a footer with.
         size = TOP_ROWS + MAX_FOOTER
-        last = list(islice(rows, size))
-        while following := list(islice(rows, size)):
-            last += following
-            data = list(self._filter(last[:-size]))
-            self.tally.add(data)
-            yield from data
-            del last[:-size]
+        held = deque[Batch]()
+        for batch in batches:
+            held.append(batch)
+            while sum(map(len, held)) - len(held[0]) >= size:
+                yield from self._clean_body(held.popleft())
+        last = list(chain.from_iterable(held))
+        yield from self._clean_body(last[:-size])
+        del last[:-size]
         padded = [(line, self._pad(cells)) for line, cells in last]
         uncounted = self.tally.find_uncounted(padded)
         for position in uncounted or ():
@@ -224,9 +265,36 @@ class _RowCleaner:
         start = find_footer(padded, self.titles[self.margin :], self.path)
         if uncounted is None:
             refuse_stray_row(padded, start, self.path)
-        yield from self._filter(last[:start])
+        yield from pack_rows(self._filter(last[:start]))
         for row in last[start:]:
             self._leave_out("summary row", *row)
+
+    def _clean_body(self, batch: Batch) -> Iterator[Block]:
+        if isinstance(batch, Block) and batch.starts.shape[1] == self.width and not self.margin:
+            blocks: Iterable[Block] = [self._filter_block(batch)]
+        else:
+            blocks = pack_rows(self._filter(batch))
+        for block in blocks:
+            self.tally.add(block)
+            yield block
+
+    def _filter_block(self, block: Block) -> Block:
+        """Leave to `_filter` only the rows whose first cell does not show that they are data."""
+        labels = block.get_column(0)
+        is_digit = labels.read_padded(_LONG_LABEL) - np.uint8(ord("0")) < 10
+        is_data = is_digit[:, 0] & (not self.has_names)
+        if not (self.is_numbered or is_data.all()):
+            # A summary has no digit after its third character, unlike most IDs.
+            is_name = is_digit[:, 3:].any(axis=1) & (not re.search(r"\d", "".join(self.doubtful)))
+            is_name[~is_name] = labels[~is_name].test(self._is_name)
+            is_data |= is_name & (block.starts[:, 1:] < block.ends[:, 1:]).any(axis=1)
+        if is_data.all():
+            return block
+        kept = [line for line, _ in self._filter(block.select(~is_data))]
+        return block.select(is_data | np.isin(block.lines, kept))
+
+    def _is_name(self, label: str) -> bool:
+        return label not in self.doubtful and not _ANY_SUMMARY.match(label)
 
     def _pad(self, cells: list[str]) -> list[str]:
         return (cells + [""] * self.width)[self.margin : self.width]
@@ -235,19 +303,13 @@ class _RowCleaner:
         width = self.width
         has_values = not self.has_names
         has_plain_names = not (self.margin or self.is_numbered)
-        doubtful = {"", *(cells[0] for cells in self.above)}
         for row in rows:
             line, cells = row
             label = cells[0]
             # Nearly all rows are plainly data, and skip the slower checks.
             if len(cells) == width and (
                 (has_values and label[:1].isdigit())
-                or (
-                    has_plain_names
-                    and label not in doubtful
-                    and (cells[-1] or " " not in label)
-                    and not _ANY_SUMMARY.match(label)
-                )
+                or (has_plain_names and (cells[-1] or " " not in label) and self._is_name(label))
             ):
                 yield row
             elif self._keeps(line, cells):

@@ -13,18 +13,25 @@ _RESTART_PERIODS = 20  # a pause of so many usual steps is no part of one
 _OVERLAPPING_STEPS = 3  # of one rank at any time
 
 
-def with_ranks_and_steps(table: Table, ranks_and_steps: Ints, origin: Origin) -> Trace:
-    """Build a trace whose record keys index (rank, step number) rows, -1 meaning unknown.
+def with_ranks_and_steps(
+    table: Table, ranks: Ints | None, steps: Ints | None, origin: Origin
+) -> Trace:
+    """Build a trace whose record keys index the ranks and step numbers, -1 or None meaning unknown.
 
     A step extends from the first start to the last end of its records. Without start times its
     duration is unknown.
     """
     columns = table.columns()
-    if ranks_and_steps[:, 1].max(initial=-1) < 0:
-        rank = np.minimum(ranks_and_steps[columns.key, 0], 2**31 - 1)
-        return finish(table, columns, origin, rank=rank)
-    columns = _chain_steps(columns, ranks_and_steps[columns.key, 1])
-    per_record = ranks_and_steps[columns.key]
+    if steps is None or steps.max(initial=-1) < 0:
+        return finish(
+            table,
+            columns,
+            origin,
+            rank=-1 if ranks is None else np.minimum(ranks[columns.key], 2**31 - 1),
+        )
+    columns = _chain_steps(columns, steps[columns.key])
+    ranks = np.full(len(steps), -1) if ranks is None else ranks
+    per_record = np.column_stack([ranks, steps])[columns.key]
     visits = _count_visits(per_record, columns)
     keys = np.column_stack([per_record[:, 0], visits, per_record[:, 1]])
     order = np.lexsort(keys.T[::-1])  # np.unique is much slower for rows.

@@ -2,16 +2,19 @@
 
 import csv
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain, islice, zip_longest
+from operator import length_hint
 
 from spn.core.errors import DataError, SpnError, make_error
 from spn.core.escapes import unescape_cell
-from spn.traces.files import HEAD, Options, Source, decode_head
+from spn.traces.files import HEAD, Options, Source, decode_head, split_lines
 from spn.traces.tables.columns import is_known_column, parse_header
+from spn.traces.tables.grid import Batch, Row
 from spn.traces.tables.notation import is_number, is_value
-from spn.traces.tables.sheet import TOP_ROWS, Report, Row, Sheet, find_header, separate_header
+from spn.traces.tables.plain_lines import split_plain_lines
+from spn.traces.tables.sheet import TOP_ROWS, Report, Sheet, find_header, separate_header
 
 _SEPARATORS = "\t;|,"  # The earlier ones are less likely to be part of a cell.
 _BLANKS = " "  # as a separator, any run of them
@@ -69,14 +72,17 @@ def _is_name(text: str) -> bool:
 
 def open_sheet(source: Source, options: Options, report: Report) -> Sheet:
     """Split a text file into headings and rows."""
-    lines = source.lines()
-    top = list(islice(lines, 2 * TOP_ROWS))
-    splitter = _Splitter(top, source.path, report)
-    titles, rows = separate_header(splitter.split(chain(top, lines)), source.path, report)
+    passages = source.passages()
+    first = ""
+    while len(top := split_lines(first)) < 2 * TOP_ROWS and (passage := next(passages, "")):
+        first += passage
+    splitter = _Splitter(top[: 2 * TOP_ROWS], source.path, report)
+    batches = splitter.split_passages(chain([first], passages))
+    titles, grid = separate_header(batches, source.path, report)
     return Sheet(
         path=source.path,
         titles=titles,
-        rows=rows,
+        grid=grid,
         options=options,
         report=report,
         separator=splitter.separator,
@@ -95,6 +101,7 @@ class _Splitter:
         self.comment = re.compile(r"#(?!\w)" if 2 * labels >= len(top) else r"#(?!N/A)")
         self.header_line = 0  # of a header that looks like a comment
         self.separator = _WHOLE_LINE
+        self.commas = 0  # in the latest row
         # Where each column begins, if its heading is underlined, as by Slurm and SQL Server.
         underlines = next(filter(_UNDERLINES.fullmatch, top[:TOP_ROWS]), "")
         self.starts = [0, *(gap.end() - 1 for gap in re.finditer("- +-", underlines))]
@@ -107,7 +114,7 @@ class _Splitter:
         """Return the cells of the first rows, as far as they are valid."""
         rows = []
         with suppress(SpnError):
-            for _, cells in islice(self.split(self.top, is_preview=True), TOP_ROWS):
+            for _, cells in islice(self._split(list(self.top), 1, None), TOP_ROWS):
                 rows.append(cells)
         return rows
 
@@ -143,12 +150,36 @@ class _Splitter:
             if not (is_header and line.strip() and all(map(_is_name, titles))):
                 self.header_line = previous
 
-    def split(self, lines: Iterable[str], is_preview: bool = False) -> Iterator[Row]:
-        """Yield the rows that are not empty, each with the number of its first line."""
+    def split_passages(self, passages: Iterator[str]) -> Iterator[Batch]:
+        """Yield the rows of each passage of a text."""
+        number = 1
+        self.commas = 0
+        may_be_plain = self.separator not in (_BLANKS, "|")
+        for passage in passages:
+            if may_be_plain and (block := split_plain_lines(passage, self.separator, number)):
+                self.commas = block.starts.shape[1] - 1
+                yield block
+                number += len(block)
+            else:
+                lines = split_lines(passage)
+                yield list(self._split(lines, number, passages))
+                number += len(lines)
+
+    def _split(self, lines: list[str], first: int, passages: Iterator[str] | None) -> Iterator[Row]:
+        """Yield the rows that are not empty, each with the number of its first line.
+
+        While a quote is open, further `passages` are added to the `lines`. A preview has none.
+        """
         separator = self.separator
-        numbered = enumerate(lines, 1)
-        split_quoted = _make_quote_reader(numbered, separator, self.path)
-        commas = 0  # in the latest row
+        remaining = iter(lines)
+        numbered = enumerate(remaining, first)
+
+        def take_line() -> str | None:
+            if passages and not length_hint(remaining):
+                lines.extend(split_lines(next(passages, "")))
+            return next(numbered, (0, None))[1]
+
+        split_quoted = _make_quote_reader(take_line, separator, self.path)
         for number, raw in numbered:
             line = raw
             if not (raw[:1].isalnum() or raw[:1] == '"') or raw.startswith("sep="):
@@ -156,7 +187,7 @@ class _Splitter:
                 if number == self.header_line:
                     line = re.sub(r"^\s*#\s+(?!of )", "", line)
                 elif self.comment.match(line.lstrip()):
-                    if not is_preview and commas == line.count(separator) > 0 and line[1] != " ":
+                    if passages and self.commas == line.count(separator) > 0 and line[1] != " ":
                         self.report(
                             "row that starts with #, left out as a comment", f"line {number}"
                         )
@@ -172,7 +203,7 @@ class _Splitter:
             if "'" in line:
                 cells = list(map(unescape_cell, cells))
             if any(cells := list(map(str.strip, cells))):
-                commas = len(cells) - 1
+                self.commas = len(cells) - 1
                 yield number, cells
 
     def _split_aligned(self, line: str) -> list[str]:
@@ -192,13 +223,13 @@ def _strip_markdown(line: str, cells: list[str]) -> list[str]:
 
 
 def _make_quote_reader(
-    rest: Iterator[tuple[int, str]], separator: str, path: str
+    take_line: Callable[[], str | None], separator: str, path: str
 ) -> Callable[[int, str], list[str]]:
     """Return a function that splits a line with quotes, and takes further lines while one is open."""
     pending: list[str] = []
 
     def feed() -> str:
-        line = pending.pop() if pending else next(rest, (0, None))[1]
+        line = pending.pop() if pending else take_line()
         if line is None:
             raise csv.Error
         return f"{line}\n"

@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -47,13 +48,18 @@ class Times(NamedTuple):
     arrivals: Arrivals | None = None
     ages: Ints | None = None
 
+    def list_rows(self) -> Ints:
+        """Return the row of each duration."""
+        phases = self.durations.shape[1]
+        return self.rows if phases == 1 else np.repeat(self.rows, phases)
+
 
 def read_times(sample: Sample, meaning: Meaning, roles: Roles, loaded: Loaded) -> Times:
     """Return the durations of a table. Raise DataError for invalid or ambiguous cells."""
     series = [loaded[column] for column in meaning.columns]
-    rows = np.arange(len(series[0].texts))
     if meaning.reading is Reading.ARRIVALS:
         return _read_arrivals(sample, series)
+    rows = np.arange(len(series[0].texts))
     if meaning.reading is Reading.TOTAL:
         return _read_total(sample, series[0], roles, loaded)
     if meaning.reading is Reading.DIFFERENCE:
@@ -80,12 +86,10 @@ def read_times(sample: Sample, meaning: Meaning, roles: Roles, loaded: Loaded) -
 
 def _ends_with_total(durations: Ints) -> bool:
     """Detect a total by its value, since its label may be missing or in any language."""
-    sums = durations.clip(min=0).sum(axis=1, dtype=float)
-    return (
-        len(sums) > _MIN_SUMMED
-        and sums[-1] > 0
-        and math.isclose(sums[-1], sums[:-1].sum(), rel_tol=1e-3)
+    last, others = (
+        rows.sum(where=rows > 0, dtype=float) for rows in (durations[-1:], durations[:-1])
     )
+    return len(durations) > _MIN_SUMMED and last > 0 and math.isclose(last, others, rel_tol=1e-3)
 
 
 def _check_units(sample: Sample, column: Column, start: Column | None, scale: int | None) -> None:
@@ -146,6 +150,9 @@ def _read_differences(sample: Sample, series: Sequence[Series]) -> tuple[Ints, I
     if not is_open.any():
         return durations, starts, None
     last = max(ends.max(), starts.max())
+    if sample.sheet.chosen is not None:
+        with suppress(DataError):  # The rows that are left out need not be valid.
+            last = max(last, np.max(_read_instants(sample, [s.restore_rows() for s in series])))
     return durations, starts, np.where(is_open, last - starts, NO_TIME)
 
 

@@ -5,11 +5,13 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from functools import reduce
-from itertools import accumulate, takewhile
+from itertools import accumulate, chain, takewhile
 
 from spn.core.errors import DataError, make_error
 from spn.traces.tables.footer import MAX_FOOTER, TOTAL, find_form
+from spn.traces.tables.grid import Block
 from spn.traces.tables.notation import MISSING, is_value
+from spn.traces.tables.texts import Texts
 
 _Rows = Sequence[tuple[int, list[str]]]  # line numbers and cells
 
@@ -22,12 +24,12 @@ class Tally:
 
     def __init__(self, columns: Iterable[int], *, may_name_operations: bool) -> None:
         self.may_name_operations = may_name_operations
-        self.texts: dict[int, list[str]] = {column: [] for column in columns}
+        self.texts: dict[int, list[Texts]] = {column: [] for column in columns}
 
-    def add(self, rows: _Rows) -> None:
+    def add(self, block: Block) -> None:
         """Take rows of data that precede the last ones."""
         for column, texts in self.texts.items():
-            texts.extend([cells[column] for _, cells in rows])
+            texts.append(block.get_column(column))
 
     def find_uncounted(self, rows: _Rows) -> range | None:
         """Return the positions of the last rows that the total omits, or None if it fits no rows.
@@ -45,7 +47,7 @@ class Tally:
         data = [cells for _, cells in rows[:end] if not TOTAL.fullmatch(_find_word(cells))]
         # The number of omitted rows, by each column and decimal mark for which the sum works out
         found = {
-            _count_omitted([*texts, *(c[i] for c in data)], rows[end][1][i], mark, unknown)
+            _count_omitted([*chain(*texts), *(c[i] for c in data)], rows[end][1][i], mark, unknown)
             for i, texts in self.texts.items()
             for mark in ".,"
             if is_value(rows[end][1][i]) and any(c[i] for c in data[-max(unknown, 1) :])

@@ -22,7 +22,8 @@ from spn.traces.errors import (
     make_meaning_error,
 )
 from spn.traces.files import MAX_BUFFER_BYTES, Options, Source
-from spn.traces.tables.sheet import TOP_ROWS, Report, Row, Sheet, separate_header
+from spn.traces.tables.grid import Row
+from spn.traces.tables.sheet import TOP_ROWS, Report, Sheet, separate_header
 
 _EPOCH = datetime(1899, 12, 31)
 _LAST_DURATION = datetime(1900, 2, 28)
@@ -54,9 +55,9 @@ def open_sheet(source: Source, options: Options, report: Report) -> Sheet:
     if len(names) > 1:
         message = f"{source.path} has tables in several sheets: {', '.join(names)}"
         raise make_meaning_error(message, help=f"give {advise_option('sheet', names[0])}")
-    titles, rows = separate_header(_list_rows(grids[names[0]]), source.path, report)
+    titles, grid = separate_header(iter([list(_list_rows(grids[names[0]]))]), source.path, report)
     return Sheet(
-        path=source.path, titles=titles, rows=rows, options=options, report=report, is_typed=True
+        path=source.path, titles=titles, grid=grid, options=options, report=report, is_typed=True
     )
 
 

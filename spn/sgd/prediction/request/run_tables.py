@@ -9,6 +9,7 @@ import os
 import re
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
+from dataclasses import replace
 from itertools import filterfalse
 from pathlib import Path
 from typing import Any
@@ -116,7 +117,8 @@ def _read_table(
     try:
         sheet = _open_sheet(source, path, warnings)
         sheet.takes_options = False
-        columns = list(load_columns(sheet, parse_header(sheet.titles)).values())
+        loaded = load_columns(sheet, parse_header(sheet.titles)).values()
+        columns = [replace(series, texts=list(series.texts)) for series in loaded]
         rows = _convert_columns(columns, parameters, warnings, keeps_numbers=not is_file)
     except DataError as error:
         first = error.diagnostics[0]

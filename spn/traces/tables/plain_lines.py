@@ -1,0 +1,81 @@
+"""The splitting of many lines of a text table at once, if each is simply a row of cells."""
+
+import re
+
+import numpy as np
+
+from spn.core.arrays import Ints
+from spn.traces.tables.grid import Block
+from spn.traces.tables.texts import PADDING, Bytes
+
+_NEWLINE, _SPACE, _QUOTE, _APOSTROPHE = b"\n \"'"
+_OTHER_SPACE = re.compile(r"[^\S \t\n]|\ufeff")
+# A line that starts so may be a comment or a rule.
+_IS_DOUBTFUL = np.isin(np.arange(256), list(b"#-=:+|` \t"))
+
+
+def split_plain_lines(passage: str, separator: str, first_line: int) -> Block | None:
+    """Split lines into equally many cells, or return None if any line needs a closer look."""
+    passage = passage.replace("\r\n", "\n") if "\r" in passage else passage
+    if not passage.endswith("\n") or ("=" in passage and "sep=" in passage):
+        return None
+    if not passage.isascii() and _OTHER_SPACE.search(passage):
+        return None
+    data = passage.encode() + PADDING
+    codes = np.frombuffer(data, np.uint8)
+    text = codes[: -len(PADDING)]
+    # Control characters are included, so that they make the lines irregular.
+    ends = np.flatnonzero((text == ord(separator)) | (text < _SPACE))
+    quotes = np.flatnonzero(text == _QUOTE) if '"' in passage else ends[:0]
+    if len(quotes):
+        ends = ends[(np.searchsorted(quotes, ends) & 1 == 0) | (text[ends] < _SPACE)]
+    marks = text[ends]
+    width = int(np.argmax(marks == _NEWLINE)) + 1
+    if marks.tobytes() != (separator * (width - 1) + "\n").encode() * (len(ends) // width):
+        return None
+    starts = np.append(0, ends[:-1] + 1)
+    if _IS_DOUBTFUL[text[starts[::width]]].any():
+        return None
+    if " " in passage:
+        _strip(codes, starts, ends)
+    if len(quotes):
+        if (doubled := _remove_quotes(codes, quotes, starts, ends)) is None:
+            return None
+        _strip(codes, starts, ends)
+        if len(doubled):
+            codes = np.delete(codes, doubled)
+            data = codes.tobytes()
+            starts, ends = (bounds - np.searchsorted(doubled, bounds) for bounds in (starts, ends))
+    if "'" in passage and (codes[starts] == _APOSTROPHE).any():
+        return None  # It may escape a formula.
+    starts, ends = (bounds.astype(np.uint32).reshape(-1, width) for bounds in (starts, ends))
+    lacks_first = starts[:, 0] == ends[:, 0]
+    if (starts[lacks_first] == ends[lacks_first]).all(axis=1).any():
+        return None
+    return Block(data, first_line + np.arange(len(starts)), starts, ends)
+
+
+def _strip(codes: Bytes, starts: Ints, ends: Ints) -> None:
+    """Move the bounds of the cells past their leading and trailing blanks."""
+    for bounds, step, inside in ((starts, 1, 0), (ends, -1, -1)):
+        cells = np.flatnonzero(codes[bounds + inside] == _SPACE)
+        while len(cells := cells[starts[cells] < ends[cells]]):
+            bounds[cells] += step
+            cells = cells[codes[bounds[cells] + inside] == _SPACE]
+
+
+def _remove_quotes(codes: Bytes, quotes: Ints, starts: Ints, ends: Ints) -> Ints | None:
+    """Move the bounds into the quotes, and return where a quote is doubled, or None for a stray one."""
+    if len(quotes) % 2:
+        return None
+    opening, closing = quotes[::2], quotes[1::2]
+    is_doubled = closing[:-1] + 1 == opening[1:]
+    cells = np.flatnonzero(codes[starts] == _QUOTE)
+    if not (
+        np.array_equal(starts[cells], opening[np.append(True, ~is_doubled)])
+        and np.array_equal(ends[cells] - 1, closing[np.append(~is_doubled, True)])
+    ):
+        return None
+    starts[cells] += 1
+    ends[cells] -= 1
+    return closing[:-1][is_doubled]
