@@ -23,7 +23,9 @@ from spn.core.files import find_encoding, open_input
 from spn.traces.errors import make_content_error, make_damage_error
 
 Options = Mapping[str, str]  # what the user says about a file, such as its unit
-OF_STEPS = "of steps"  # an option by which a caller says that a file times a training job
+# Options that callers give, and users do not
+OF_STEPS = "of steps"  # The file times a training job.
+IN_ORDER = "in order"  # The rows will not be pooled, so it does not matter how they differ.
 
 GZIP = b"\x1f\x8b"
 CHUNK = 1 << 20

@@ -1,5 +1,6 @@
 """The complete durations or the timestamps of a file, for ``empirical`` and ``replay``."""
 
+import os
 from typing import Any
 
 import numpy as np
@@ -7,7 +8,7 @@ import numpy as np
 from spn.core.arrays import Ints
 from spn.core.immutable import immutable
 from spn.traces.errors import make_meaning_error
-from spn.traces.files import Options
+from spn.traces.files import IN_ORDER, Options
 from spn.traces.fitting.clean import validate_durations
 from spn.traces.fitting.inputs import Selection, has_one_duration, look_up, select_durations
 from spn.traces.records import (
@@ -54,12 +55,18 @@ class Recorded:
         return np.diff(self.nanoseconds) if self.are_instants else self.nanoseconds
 
 
-def read_recorded(data: Any, name: str | None, mark: str | None, options: Options) -> Recorded:
+def read_recorded(
+    data: Any, name: str | None, mark: str | None, options: Options, *, is_pooled: bool = False
+) -> Recorded:
     """Read a path, a Trace or a DataFrame, with the arguments of :func:`select_durations`.
 
+    Only if `is_pooled` is the result's ``pooling`` complete, since its tests take time.
     Raises DataError (E0806) if some durations are unfinished, or seem to be.
     """
-    selected = select_durations(data, name, mark, require_complete(options))
+    options = require_complete(options)
+    if isinstance(data, str | os.PathLike) and not is_pooled:
+        options[IN_ORDER] = ""
+    selected = select_durations(data, name, mark, options)
     trace, values, entries = selected.trace, selected.nanoseconds, selected.entries
     if trace is None or values is None:
         values = np.rint(validate_durations(selected.durations) * 1e9).astype(np.int64)

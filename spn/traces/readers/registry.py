@@ -11,7 +11,15 @@ from spn.core.files import read_version
 from spn.core.immutable import immutable
 from spn.traces.combine import combine
 from spn.traces.errors import make_content_error, make_meaning_error
-from spn.traces.files import OF_STEPS, Options, Source, digest_of, is_workbook, open_sources
+from spn.traces.files import (
+    IN_ORDER,
+    OF_STEPS,
+    Options,
+    Source,
+    digest_of,
+    is_workbook,
+    open_sources,
+)
 from spn.traces.readers import (
     execution_graphs,
     jsontable,
@@ -59,6 +67,8 @@ def _parse_table(
         defects: list[tuple[str, str]] = []
         sheet = open_sheet(source, options, lambda *defect: defects.append(defect))
         is_read_by_path = open_sheet is frames.open_parquet and source.uncompressed_path
+        if sheet.options is not options:  # The format has options of its own.
+            return replace(sheet, report=report), source.sha256
         parsed = sheet, defects, digest_of(path).hexdigest() if is_read_by_path else source.sha256
     if not source.head_is_complete and os.path.isfile(path):
         _recent_tables[key] = parsed
@@ -216,7 +226,7 @@ def _read(source: Source, options: Options) -> list[Trace]:
 
 def _check_options(reader: Reader, options: Options, path: str) -> None:
     for option in options:
-        if option not in {*reader.options, OF_STEPS}:
+        if option not in {*reader.options, IN_ORDER, OF_STEPS}:
             listed = ", ".join(sorted(reader.options)) or "none"
             help = suggest_closest(option, reader.options) or f"options: {listed}"
             raise make_meaning_error(

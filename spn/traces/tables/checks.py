@@ -11,6 +11,7 @@ from spn.core.arrays import Flags, Floats
 from spn.core.grouping import index_items
 from spn.core.shell import quote
 from spn.traces.errors import advise_option, make_meaning_error
+from spn.traces.files import IN_ORDER
 from spn.traces.labels import is_index, is_step_time, parse_label
 from spn.traces.readers.timestamps import (
     CONTRADICTED,
@@ -95,7 +96,8 @@ def check_rows(
     factor = 1.0
     if not (doubt or len(seconds) < 2 or roles.bytes or len(operations) > 1):
         # Other columns may mark the censored rows too, as an HTTP code does.
-        report_groups(labels, np.where(censored, np.nan, seconds), roles.rank, sheet.report)
+        if IN_ORDER not in sheet.options:
+            report_groups(labels, np.where(censored, np.nan, seconds), roles.rank, sheet.report)
         if roles.step:
             doubt, factor = _check_steps(sample, duration, roles.step, seconds)
     if doubt and "column" not in sheet.options:

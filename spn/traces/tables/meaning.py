@@ -11,6 +11,7 @@ from enum import Enum, auto
 
 import numpy as np
 
+from spn.core.arrays import Floats
 from spn.core.errors import SpnError
 from spn.core.formatting import shorten
 from spn.core.immutable import immutable
@@ -42,6 +43,7 @@ _ARRIVAL = re.compile(r"(?i)arriv|timestamp")
 _CUMULATIVE = re.compile(r"(?i)cum|since|stamp|relative|uptime|start|\bend|_end|^_runtime$")
 _DIFF = re.compile(r"(?i)\s*diff\s*\((.+)\)\s*")
 _MIN_SORTED = 8  # Fewer rows can rise by chance.
+_MIN_CORRELATION = 0.95  # of ranks; eight rows reach it by chance once in 1,000 times
 # Limits for error messages, since prose may be mistaken for a header.
 _MAX_SHOWN_LENGTH = 40
 _MAX_SHOWN_CHOICES = 20
@@ -179,7 +181,8 @@ def _interpret(sample: Sample, column: Column, *, is_named: bool) -> Meaning:
     if sample.has_timestamps(column):
         return _take_differences(sample, column)
     is_rising = sample.is_rising(column)
-    if is_rising and names_instant(column) and _ARRIVAL.search(column.text):
+    is_arrival = names_instant(column) and _ARRIVAL.search(column.text)
+    if is_arrival and (is_rising or _is_nearly_sorted(sample.read_numbers(column))):
         return _take_differences(sample, column)
     # Sorting the rows by their durations would have shuffled the step numbers.
     # Batches may also be those of a factory, so they do not overrule the user.
@@ -211,6 +214,17 @@ def _interpret(sample: Sample, column: Column, *, is_named: bool) -> Meaning:
     )
 
 
+def _is_nearly_sorted(values: Floats) -> bool:
+    """Return whether numbers follow their rows, as arrivals do in order of completion or reversed."""
+    values = values[np.isfinite(values)]
+    if len(values) < _MIN_SORTED or not np.ptp(values):
+        return False
+    order = np.argsort(values, kind="stable")
+    return len(np.unique(values)) >= _MIN_SORTED and bool(
+        abs(np.corrcoef(order, np.arange(len(order)))[0, 1]) > _MIN_CORRELATION
+    )
+
+
 def _require_one_reading(sample: Sample, column: Column) -> None:
     """Raise DataError (E0806) if a column beside step numbers may be a clock or their durations."""
     if sample.is_rising(column) and _CUMULATIVE.search(column.base):
@@ -234,7 +248,9 @@ def _take_differences(sample: Sample, column: Column) -> Meaning:
             f"column {column.text!r} of {sample.sheet.path} keeps rising, like a running total"
         )
         raise make_meaning_error(message, help="give each operation's own duration")
-    has_steps = any(map(sample.is_rising, sample.counters))
+    has_steps = any(
+        sample.is_rising(c) and not _groups_requests(sample, c) for c in sample.counters
+    )
     is_instant = sample.has_timestamps(column) or names_instant(column)
     # A total that starts again must not be sorted.
     restarts = sample.is_rising(column) and (np.diff(sample.read_numbers(column)) < 0).any()
@@ -242,6 +258,12 @@ def _take_differences(sample: Sample, column: Column) -> Meaning:
         return Meaning(Reading.TOTAL, (column,))
     days = sample.find_days() if sample.contents[column] is Content.CLOCK else None
     return Meaning(Reading.ARRIVALS, (column, days) if days else (column,))
+
+
+def _groups_requests(sample: Sample, column: Column) -> bool:
+    """Return whether a column such as batch_id has several rows for a number, unlike a step."""
+    texts = sample.texts[column]
+    return "batch" in column.text.lower() and not sample.rank and 2 * len(set(texts)) < len(texts)
 
 
 def _ask_for_column(sample: Sample, columns: Sequence[Column], stamps: list[Column]) -> SpnError:

@@ -27,8 +27,11 @@ def split_plain_lines(passage: str, separator: str, first_line: int) -> Block | 
     # Control characters are included, so that they make the lines irregular.
     ends = np.flatnonzero((text == ord(separator)) | (text < _SPACE))
     quotes = np.flatnonzero(text == _QUOTE) if '"' in passage else ends[:0]
+    if len(quotes) % 2:
+        return None
     if len(quotes):
-        ends = ends[(np.searchsorted(quotes, ends) & 1 == 0) | (text[ends] < _SPACE)]
+        is_quoted = np.logical_xor.accumulate(text == _QUOTE)
+        ends = ends[~is_quoted[ends] | (text[ends] < _SPACE)]
     marks = text[ends]
     width = int(np.argmax(marks == _NEWLINE)) + 1
     if marks.tobytes() != (separator * (width - 1) + "\n").encode() * (len(ends) // width):
@@ -66,8 +69,6 @@ def _strip(codes: Bytes, starts: Ints, ends: Ints) -> None:
 
 def _remove_quotes(codes: Bytes, quotes: Ints, starts: Ints, ends: Ints) -> Ints | None:
     """Move the bounds into the quotes, and return where a quote is doubled, or None for a stray one."""
-    if len(quotes) % 2:
-        return None
     opening, closing = quotes[::2], quotes[1::2]
     is_doubled = closing[:-1] + 1 == opening[1:]
     cells = np.flatnonzero(codes[starts] == _QUOTE)

@@ -11,6 +11,7 @@ from spn.core.formatting import list_first
 from spn.traces.arrivals import describe_change, describe_quiet_days, find_hourly_rates
 from spn.traces.classify import by_name, find_pattern
 from spn.traces.errors import advise_option, make_meaning_error
+from spn.traces.files import IN_ORDER
 from spn.traces.labels import UNITS, Role, parse_label
 from spn.traces.ranks import Position
 from spn.traces.readers.log_parts import Parts, classify_part, combine_parts
@@ -185,7 +186,8 @@ def _describe(
         report("events of several kinds, all read as arrivals", example)
     if arrivals := times.arrivals:
         about["arrivals"] = arrivals
-        if arrivals.offset is not None and len(arrivals.instants):
+        is_pooled = IN_ORDER not in sample.sheet.options
+        if is_pooled and arrivals.offset is not None and len(arrivals.instants):
             about["hourly_rates"] = _check_arrivals(arrivals.instants + arrivals.offset, report)
     return about
 
