@@ -194,7 +194,7 @@ class Files(Resolver, Reader):
         name = reading.pop("name", None)
         mark = reading.pop("mark", None)
         draws = reading.pop("draws", "")
-        recorded = read_recorded(self._find(file), name, mark, reading)
+        recorded = read_recorded(self._find(file), name, mark, reading, is_pooled=True)
         values = recorded.durations
         seconds = values / 1e9
         pooling = filterfalse(is_about_order, recorded.pooling)

@@ -33,7 +33,7 @@ def open_sheet(source: Source, options: Options, report: Report) -> Sheet:
     titles = list(dict.fromkeys(chain.from_iterable(first)))
 
     def list_rows() -> Iterator[Row]:
-        for number, record in enumerate(chain(first, records), 1):
+        for number, record in enumerate(chain(first, records) if titles else (), 1):
             yield number, [record.get(title, "") for title in titles]
         if document.cut:
             report("incomplete row, left out", "the last")

@@ -5,6 +5,7 @@ import re
 from spn.core.errors import DataError, make_error
 from spn.traces.files import HEAD, Options, Source, decode_head
 from spn.traces.tables.buckets import METRIC, SUM
+from spn.traces.tables.grid import Grid, pack_rows
 from spn.traces.tables.sheet import Report, Sheet
 
 _PAGE = re.compile(
@@ -60,7 +61,7 @@ def open_sheet(source: Source, options: Options, report: Report) -> Sheet:
     return Sheet(
         path=source.path,
         titles=[*names, SUM, "le", "_bucket"],
-        rows=rows,
+        grid=Grid(pack_rows(rows)),
         options={"counts": "_bucket", **options, "column": "le"},
         report=report,
         is_typed=True,

@@ -29,7 +29,7 @@ from spn.traces.tables.columns import (
 )
 from spn.traces.tables.notation import Content, classify_column
 from spn.traces.tables.selection import list_conditions, load_columns, select_rows
-from spn.traces.tables.sheet import Row, Sheet
+from spn.traces.tables.sheet import Sheet
 
 METRIC = "__name__"
 SUM = "_sum"
@@ -92,7 +92,7 @@ def refuse_buckets(sheet: Sheet) -> None:
         message = f"{sheet.path} holds cumulative buckets, not single durations"
         help = "fit a distribution to them, with `spn fit` or with fit(…) in a model"
         error = BucketsError(Diagnostic(code="E0806", message=message, help=help))
-        error.sheet = replace(sheet, rows=iter(list(sheet.rows)))
+        error.sheet = sheet
         raise error
 
 
@@ -100,7 +100,7 @@ def _find_limits(sheet: Sheet) -> Column | None:
     header = parse_header(sheet.titles)
     named = match_columns(header, sheet.options["column"]) if "column" in sheet.options else header
     for column in (c for c in named if len(header) > 1 and _LIMIT.fullmatch(c.base)):
-        texts = [cells[column.index] for _, cells in sheet.sample]
+        texts = sheet.sample[column.index]
         is_named = column.base == "le" and classify_column(texts) is not Content.TEXT
         if is_named or any(map(_INFINITY.fullmatch, texts)):
             return column
@@ -157,16 +157,14 @@ def _select_metric(sheet: Sheet, name: str | None, le: Column) -> tuple[Sheet, s
             message = f"{sheet.path} holds one histogram, which has no name {name!r}"
             raise make_error(DataError, "E0804", message, help="leave out the name")
         return sheet, ""
-    metrics: dict[str, list[Row]] = {}
-    index = sheet.titles.index(METRIC)
-    for row in sheet.rows:
-        metrics.setdefault(row[1][index].removesuffix("_bucket"), []).append(row)
+    names = sheet.read_column(sheet.titles.index(METRIC))
+    metrics = dict.fromkeys(text.removesuffix("_bucket") for text in names.distinct[0])
     chosen = next(iter(metrics)) if name is None else name.removesuffix("_bucket")
     if chosen not in metrics or (name is None and len(metrics) > 1):
         problem = count(len(metrics), "histogram") if name is None else f"no histogram {name!r}"
         help = f"give {advise_option('name', 'NAME')}, one of: {list_first(list(metrics), 20)}"
         raise make_error(DataError, "E0804", f"{sheet.path} has {problem}", help=help)
-    return replace(sheet, rows=iter(metrics[chosen])), chosen
+    return sheet.select(names.test(lambda text: text.removesuffix("_bucket") == chosen)), chosen
 
 
 def _find_counts(sheet: Sheet, others: Sequence[Column], cells: dict[Column, Series]) -> Column:

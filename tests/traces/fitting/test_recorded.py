@@ -48,6 +48,29 @@ def test_selections_share_a_time_axis(log, host, rows):
     assert part.nanoseconds.tolist() == whole.nanoseconds[np.isin(whole.rows, rows)].tolist()
 
 
+@pytest.mark.parametrize("order", [slice(None, None, -1), np.arange(40) ^ 1])
+def test_arrivals_in_seconds_need_not_be_sorted(tmp_path, order):
+    rows = np.array([f"{k * k},{k // 4}" for k in range(40)])[order]
+    (path := tmp_path / "t.csv").write_text("\n".join(["arrival_s,batch_id", *rows]))
+    recorded = read_recorded(path, None, None, {"column": "arrival_s"})
+    assert recorded.are_instants
+    assert (recorded.nanoseconds // 10**9).tolist() == [k * k for k in range(40)]
+
+
+def test_batches_of_requests_are_no_steps(tmp_path):
+    rows = [f"{1767607200 + k},{k // 3}" for k in range(90)]
+    (path := tmp_path / "t.csv").write_text("\n".join(["timestamp,batch_id", *rows]))
+    recorded = read_recorded(path, None, None, {"column": "timestamp"})
+    assert recorded.are_instants and len(recorded.rows) == 90
+
+
+def test_selections_share_the_order_of_day_and_month(tmp_path):
+    rows = ["03/04/2026 10:00,a", "03/04/2026 11:00,a", "03/14/2026 10:00,b"]
+    (path := tmp_path / "t.csv").write_text("\n".join(["timestamp,host", *rows]))
+    recorded = read_recorded(path, None, None, {"column": "timestamp", "where": "host=a"})
+    assert recorded.nanoseconds[0] == np.datetime64("2026-03-04T10:00", "ns").astype(np.int64)
+
+
 def test_a_count_is_read_with_a_unit(log):
     recorded = read_recorded(log, None, None, {"column": "tokens", "unit": "ms"})
     assert (recorded.nanoseconds // MS).tolist() == [7, 9, 4, 1]

@@ -194,6 +194,11 @@ def test_every_reader_asks_about_timeouts(tmp_path, layout, answer):
         assert solve(path, function, ", censored = 0") == pytest.approx(CALLS.mean() / 1e3)
 
 
+def test_last_timestamp_is_that_of_the_whole_table(tmp_path):
+    (path := tmp_path / "t.csv").write_text("team,start_s,end_s\na,1,3\na,2,\nb,4,9\n")
+    assert spn.fit(path, "exp", where="team=a").mean == pytest.approx(2 + 7)
+
+
 def test_selected_timeouts_are_complete(tmp_path):
     path = write_calls(tmp_path, "code", "200", "504")
     assert spn.fit(path, "exp", where="code=200|504").mean == pytest.approx(CALLS.mean() / 1e3)
