@@ -27,7 +27,7 @@ def test_plain_lines_agree_with_the_csv_module(separator):
             rows = csv.reader(lines, delimiter=separator, skipinitialspace=True)
             assert list(block) == list(enumerate(([c.strip() for c in row] for row in rows), 5))
             accepted += 1
-    assert accepted > 400  # Six cells have no stray quote with a probability of (9 / 11) ** 6.
+    assert accepted > 200  # 8 of the 11 cells are plain with any separator: 2000 * (8 / 11) ** 6.
 
 
 @pytest.mark.parametrize("size", [20, 200, 5000])
@@ -81,8 +81,10 @@ def test_a_large_file_is_parsed_once_until_it_changes(tmp_path, monkeypatch):
     monkeypatch.setattr(text, "separate_header", lambda *a: parsed.append(1) or separate(*a))
     path = tmp_path / "t.csv"
     for last, times in ((7, 1), (88, 2)):
-        path.write_text("a_s,b_s\n" + "1,2\n3,4\n" * 10_000 + f"a stray note,\n{last},{last}\n")
-        for column in ("a_s", "b_s"):
+        path.write_text(
+            "wait_s,talk_s\n" + "1,2\n3,4\n" * 10_000 + f"a stray note,\n{last},{last}\n"
+        )
+        for column in ("wait_s", "talk_s"):
             trace = spn.read_trace(path, column=column)
             assert trace.duration_ns[-1] == last * 10**9
             assert "line of text" in str(trace.warnings())
