@@ -268,6 +268,8 @@ def _drop_unused_names(operation: Ints, names: tuple[str, ...]) -> tuple[Ints, t
     """Remove names without records and renumber the operations."""
     used = np.zeros(len(names), dtype=bool)
     used[operation] = True
+    if used.all():
+        return operation, names
     position = np.cumsum(used, dtype=np.int32) - 1
     return position[operation].astype(np.int32), tuple(
         name for name, one in zip(names, used.tolist(), strict=True) if one

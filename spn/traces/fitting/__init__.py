@@ -1,11 +1,11 @@
 """Distribution fitting, model selection and goodness-of-fit tests."""
 
-from spn.traces.fitting.files import fit_file
-from spn.traces.fitting.inputs import durations
-from spn.traces.fitting.moments import match_moments
-from spn.traces.fitting.resample import Bootstrap, bootstrap
-from spn.traces.fitting.result import Alternative, Fit
-from spn.traces.fitting.select import fit
+lazy from spn.traces.fitting.files import fit_file
+lazy from spn.traces.fitting.inputs import durations
+lazy from spn.traces.fitting.moments import match_moments
+lazy from spn.traces.fitting.resample import Bootstrap, bootstrap
+lazy from spn.traces.fitting.result import Alternative, Fit
+lazy from spn.traces.fitting.select import fit
 
 __all__ = [
     "Alternative",

@@ -84,7 +84,8 @@ def read_recorded(
     elif all("lines" in part.about for part in trace.parts):
         entries, values = _sort(entries, values)  # A trace is sorted by start time.
         rows = look_up(trace, "lines", entries)
-        rows += entries & -ENTRIES_PER_PART
+        if len(trace.parts) > 1:
+            rows += entries - entries % ENTRIES_PER_PART
     else:
         rows = entries
     return Recorded(

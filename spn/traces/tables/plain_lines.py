@@ -8,20 +8,16 @@ from spn.core.arrays import Ints
 from spn.traces.tables.grid import Block
 from spn.traces.tables.texts import PADDING, Bytes
 
-_NEWLINE, _SPACE, _QUOTE, _APOSTROPHE = b"\n \"'"
-_OTHER_SPACE = re.compile(r"[^\S \t\n]|\ufeff")
+_RETURN, _NEWLINE, _SPACE, _QUOTE, _APOSTROPHE = b"\r\n \"'"
+_OTHER_SPACE = re.compile(r"[^\S \t\r\n]|\ufeff")
 # A line that starts so may be a comment or a rule.
 _IS_DOUBTFUL = np.isin(np.arange(256), list(b"#-=:+|` \t"))
 
 
 def split_plain_lines(passage: str, separator: str, first_line: int) -> Block | None:
     """Split lines into equally many cells, or return None if any line needs a closer look."""
-    passage = passage.replace("\r\n", "\n") if "\r" in passage else passage
-    if not passage.endswith("\n") or ("=" in passage and "sep=" in passage):
+    if not (data := _encode(passage)):
         return None
-    if not passage.isascii() and _OTHER_SPACE.search(passage):
-        return None
-    data = passage.encode() + PADDING
     codes = np.frombuffer(data, np.uint8)
     text = codes[: -len(PADDING)]
     # Control characters are included, so that they make the lines irregular.
@@ -31,20 +27,21 @@ def split_plain_lines(passage: str, separator: str, first_line: int) -> Block | 
         return None
     if len(quotes):
         is_quoted = np.logical_xor.accumulate(text == _QUOTE)
-        ends = ends[~is_quoted[ends] | (text[ends] < _SPACE)]
-    marks = text[ends]
+        ends = ends[~is_quoted.take(ends) | (text.take(ends) < _SPACE)]
+    marks = text.take(ends)
     width = int(np.argmax(marks == _NEWLINE)) + 1
     if marks.tobytes() != (separator * (width - 1) + "\n").encode() * (len(ends) // width):
         return None
     starts = np.append(0, ends[:-1] + 1)
     if _IS_DOUBTFUL[text[starts[::width]]].any():
         return None
-    if " " in passage:
+    if has_blanks := " " in passage:
         _strip(codes, starts, ends)
     if len(quotes):
         if (doubled := _remove_quotes(codes, quotes, starts, ends)) is None:
             return None
-        _strip(codes, starts, ends)
+        if has_blanks:
+            _strip(codes, starts, ends)
         if len(doubled):
             codes = np.delete(codes, doubled)
             data = codes.tobytes()
@@ -58,10 +55,25 @@ def split_plain_lines(passage: str, separator: str, first_line: int) -> Block | 
     return Block(data, first_line + np.arange(len(starts)), starts, ends)
 
 
+def _encode(passage: str) -> bytes:
+    """Return a padded buffer whose lines end with line feeds, or nothing for unusual text."""
+    if not passage.endswith("\n") or ("=" in passage and "sep=" in passage):
+        return b""
+    if not passage.isascii() and _OTHER_SPACE.search(passage):
+        return b""
+    data = passage.encode() + PADDING
+    if "\r" not in passage:
+        return data
+    codes = np.frombuffer(data, np.uint8)
+    if ((codes[:-1] == _RETURN) & (codes[1:] != _NEWLINE)).any():
+        return b""
+    return data.replace(b"\r", b"")  # four times faster than replacing both characters
+
+
 def _strip(codes: Bytes, starts: Ints, ends: Ints) -> None:
     """Move the bounds of the cells past their leading and trailing blanks."""
     for bounds, step, inside in ((starts, 1, 0), (ends, -1, -1)):
-        cells = np.flatnonzero(codes[bounds + inside] == _SPACE)
+        cells = np.flatnonzero(codes.take(bounds + inside) == _SPACE)
         while len(cells := cells[starts[cells] < ends[cells]]):
             bounds[cells] += step
             cells = cells[codes[bounds[cells] + inside] == _SPACE]
@@ -71,7 +83,7 @@ def _remove_quotes(codes: Bytes, quotes: Ints, starts: Ints, ends: Ints) -> Ints
     """Move the bounds into the quotes, and return where a quote is doubled, or None for a stray one."""
     opening, closing = quotes[::2], quotes[1::2]
     is_doubled = closing[:-1] + 1 == opening[1:]
-    cells = np.flatnonzero(codes[starts] == _QUOTE)
+    cells = np.flatnonzero(codes.take(starts) == _QUOTE)
     if not (
         np.array_equal(starts[cells], opening[np.append(True, ~is_doubled)])
         and np.array_equal(ends[cells] - 1, closing[np.append(~is_doubled, True)])

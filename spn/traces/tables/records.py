@@ -1,6 +1,7 @@
 """Conversion of a table of durations or events to a trace."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Any
 
 import numpy as np
@@ -105,6 +106,8 @@ def build_trace(sheet: Sheet, table: Table, format_: str, digest: str) -> Trace:
         entries = np.flatnonzero(ages[rows] != NO_TIME)
         owners = np.array(names, dtype=object)[operations[entries]]
         about["open"] = OpenRows(entries, ages[rows[entries]], owners, used[0].text)
+    if IN_ORDER in sheet.options:
+        roles = replace(roles, bytes=None, group=None)  # A replay needs no sizes.
     _add_records(table, (names, operations), meaning, roles, loaded, times)
     step = roles.step if meaning.reading is not Reading.ARRIVALS else None
     steps = parse_integers(loaded[step].texts)[rows] if step else None
@@ -330,7 +333,7 @@ def _add_records(
     )
     table.extend(
         len(entries),
-        label=labels[operations[entries]],
+        label=labels[operations[entries] if len(labels) > 1 else 0],
         thread=0 if threads is None else threads[rows[entries]],
         start_ns=NO_TIME if times.starts is None else times.starts[entries],
         duration_ns=durations[entries],

@@ -198,9 +198,12 @@ def _read_arrivals(sample: Sample, series: Sequence[Series]) -> Times:
         sample.sheet.report("row without a time, left out", f"line {first.lines[row]}")
     if content is Content.CLOCK and len(series) == 1:
         _require_one_day(first, times, rows)
-    rows = rows[np.argsort(times[rows], kind="stable")]
+    instants, lines = times, np.asarray(first.lines)
+    if len(rows) < len(times) or (times[1:] < times[:-1]).any():
+        rows = rows[np.argsort(times[rows], kind="stable")]
+        instants, lines = times[rows], lines[rows]
     has_hours = content is not Content.NUMBER or sample.find_unix_scale(first.column)
-    arrivals = Arrivals(times[rows], np.asarray(first.lines)[rows], offset if has_hours else None)
+    arrivals = Arrivals(instants, lines, offset if has_hours else None)
     return Times(rows[1:], np.diff(arrivals.instants)[:, None], None, arrivals)
 
 
