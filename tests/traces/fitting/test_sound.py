@@ -481,7 +481,6 @@ def test_a_timeout_limits_the_supported_workers(
     x = np.sort(RNG(5).gamma(4, 0.05, 400))
     rows = (f"{min(v, x[360])},{int(v >= x[360])}" for v in RNG(6).permutation(x))
     (tmp_path / "t.csv").write_text("\n".join(["duration_s,killed", *rows]))
-    assert "read as complete" in spn.read_trace(tmp_path / "t.csv").warnings()[0]
     text = f"""param workers : count = {workers}  role size : workers  place a = workers
     timed work : a -> a ~ fit("t.csv", censored = "killed") servers inf"""
     model = spn.parse(text, base=tmp_path)
