@@ -14,8 +14,8 @@ SECONDS = np.random.default_rng(5).integers(20, 900, 60)
 def solve(path, function, options=""):
     """Return the mean of the durations that a model reads."""
     call = f'{function}("{path.as_posix()}"{options})'
-    lines = f"dist d = {call}\n" if function == "joint" else ""
-    lines += f"place a = 1\ntimed t : a -> a ~ {'d.latency' if lines else call}"
+    lines = f"dist row = {call}\n" if function == "joint" else ""
+    lines += f"place a = 1\ntimed t : a -> a ~ {'row.latency' if lines else call}"
     return spn.parse(lines).net.transitions[0].distribution.mean()
 
 
@@ -192,6 +192,11 @@ def test_every_reader_asks_about_timeouts(tmp_path, layout, answer):
         with pytest.raises(spn.SpnError, match="only a fit"):
             solve(path, function, f', censored = "{answer}"')
         assert solve(path, function, ", censored = 0") == pytest.approx(CALLS.mean() / 1e3)
+
+
+def test_last_timestamp_is_that_of_the_whole_table(tmp_path):
+    (path := tmp_path / "t.csv").write_text("team,start_s,end_s\na,1,3\na,2,\nb,4,9\n")
+    assert spn.fit(path, "exp", where="team=a").mean == pytest.approx(2 + 7)
 
 
 def test_selected_timeouts_are_complete(tmp_path):
