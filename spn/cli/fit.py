@@ -78,7 +78,7 @@ class FitDurations(TableCommand):
     ] = None
     plot: Annotated[
         str | None,
-        option("Write CDF and Q-Q plots (.svg, .png, .pdf).", "FILE", "-o", "--output"),
+        option("Write CDF, tail and Q-Q plots (.svg, .png, .pdf).", "FILE", "-o", "--output"),
     ] = None
     force: Force = False
     verbose: Verbose = False

@@ -63,7 +63,7 @@ def add_input_uncertainty(
     definitions = {label: point.load().text_definition for label, point in models.items()}
     fixed = [label for label, text in definitions.items() if not (text and text.reads_data)]
     if len(fixed) == len(models):
-        message = "input uncertainty requires a model that reads measured durations itself"
+        message = "input uncertainty requires a model that draws from measured durations, which a replay does not"
         raise make_error(
             AnalysisError,
             "E0692",

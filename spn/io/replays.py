@@ -94,6 +94,9 @@ def _read_file(
 
 
 def _read_series(data: Any, options: Mapping[str, str]) -> tuple[Series, tuple[str, ...]]:
+    if "counts" in options:
+        message = "a table of counts has no order to replay"
+        raise make_error(DataError, "E0811", message, help="use empirical(…) or fit(…)")
     reading = dict(options)
     recorded = read_recorded(data, reading.pop("name", None), reading.pop("mark", None), reading)
     values = recorded.nanoseconds

@@ -28,6 +28,7 @@ from spn.core.measure import atoms, follows_gradients
 from spn.core.model import Model
 from spn.core.net.model import Net, cached_by_net, timed_transitions
 from spn.routes.jobs.delays import bound_delays
+from spn.simulation.determinacy import is_random
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Engine
 from spn.simulation.estimators.base import Estimation
@@ -139,7 +140,7 @@ class SynchronisedSimulator(Simulator):
 
     @cached_property
     def _has_random_delay(self) -> bool:
-        return any(t.distribution.variance() for t in timed_transitions(self.net))
+        return any(t.distribution.variance() and is_random(t) for t in timed_transitions(self.net))
 
 
 def describe_replications(estimation: Estimation, sample: Outcome) -> dict[str, Any]:

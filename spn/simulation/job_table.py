@@ -20,6 +20,7 @@ from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
 from spn.core.measure import Delay, Measure, Sojourn, count_jobs, list_atoms, select_jobs
 from spn.core.model import Model, check_overrides, validate_model
+from spn.core.net.replays import find_recorded_time
 from spn.core.note import Note, NoteKind
 from spn.core.table import Align, Column, Table
 from spn.io.loading import ModelSource, load_if_path
@@ -229,7 +230,8 @@ def jobs(  # noqa: PLR0913 (one keyword for each option)
         The model.
     horizon, warmup : float, optional
         The jobs start between `warmup` and `horizon`, in seconds. The default is the window of the
-        measure, as in ``E(time from a to b) over 10 min..11 min``.
+        measure, as in ``E(time from a to b) over 10 min..11 min``, or else the whole recording
+        if timestamps are replayed.
     of : str, optional
         The name of a measure, or a delay such as ``"time from arrive to serve"``. It is needed
         unless all delays in the measures of the model have the same start and end.
@@ -263,7 +265,8 @@ def jobs(  # noqa: PLR0913 (one keyword for each option)
     model = lint_built_model(check_overrides(validate_model(load_if_path(model))))
     model.net.unfold()
     delays = _select_delays(model, of)
-    start, end = span_windows(delays) if all(x.window for x in delays) else (0.0, None)
+    has_window = all(x.window for x in delays)
+    start, end = span_windows(delays) if has_window else (0.0, find_recorded_time(model.net))
     if horizon is not None:
         start, end = 0.0, horizon
     seed = validate_run(end, seed, engine)

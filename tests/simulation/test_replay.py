@@ -335,7 +335,7 @@ def test_every_job_has_the_delay_of_the_recursion(tmp_path, seed, engine):
     waits = list_waits(times, services, workers)
     model = load(tmp_path, workers=workers)
     for name, expected in (("mean", waits), ("quick", waits + services)):
-        table = spn.jobs(model, times[-1] / 1000, of=name, seed=seed, engine=engine)
+        table = spn.jobs(model, of=name, seed=seed, engine=engine)
         assert table["start"] == pytest.approx(times / 1000)
         assert table["delay"] == pytest.approx(expected / 1000)
 

@@ -15,10 +15,12 @@ import numpy as np
 from spn.core.arrays import Floats
 from spn.core.distributions.joint import columns_of
 from spn.core.distributions.replay import NANOSECONDS, Replay, replays_of
+from spn.core.expr.evaluate import fold
+from spn.core.expr.nodes import constant
 from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.core.net.joint import correlated_rows
-from spn.core.net.model import Net, Timed, cached_by_net, timed_transitions
+from spn.core.net.model import Net, Timed, cached_by_net, timed_transitions, transition_index
 
 type Use = tuple[Timed, Replay]
 
@@ -104,6 +106,20 @@ def find_cursors(net: Net) -> dict[tuple[str, Replay], Cursor]:
                 )
                 cursors |= {(t.name, replay): cursor for t in users}
     return cursors
+
+
+def find_recorded_time(net: Net) -> float | None:
+    """Return the seconds in which all replayed timestamps occur once, if there are any."""
+    times = []
+    for (name, replay), cursor in find_cursors(net).items():
+        t = net.transitions[transition_index(net)[name]]
+        assert isinstance(t, Timed)
+        factor = constant(fold(t.scale / t.speed))
+        if replay.series.span and factor:
+            # This ends halfway between the last timestamp and the first of the next repetition.
+            gaps = cursor.first + cursor.values.sum() - cursor.values[0] / 2
+            times.append(float(factor) * t.distribution.mean() / replay.mean() * gaps)
+    return max(times, default=None)
 
 
 def list_cursors(net: Net) -> list[Cursor]:
