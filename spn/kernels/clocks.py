@@ -126,13 +126,14 @@ def keep_resolvable(sim: pointer[Simulation], leaf: pointer[Leaf], ticks: double
 def read_recorded(sim: pointer[Simulation], p: pointer[double]) -> double:
     """Return the next value of a replay, as :meth:`spn.core.net.replays.Cursor.read` does.
 
-    ``p`` has its cursor, the offset of its values, their number, the starting row and the first value.
+    ``p`` has its cursor, the number of its values, the starting row and the first value.
     """
     cursor = cast(Index, p[0])
     count: int64_t = sim.column_draws[cursor]
     sim.column_draws[cursor] += 1
-    row: int64_t = (cast(int64_t, p[3]) + count) % cast(int64_t, p[2])
-    return sim.net.recorded[cast(int64_t, p[1]) + row] if count else p[4]
+    values = sim.net.recorded[cursor] + (cast(int64_t, p[2]) + count) % cast(int64_t, p[1])
+    prefetch(values + 16)
+    return values[0] if count else p[3]
 
 
 @cfunc

@@ -12,6 +12,7 @@ from cython import (
     cfunc,
     exceptval,
     final,
+    inline,
     nogil,
     p_char,
     p_void,
@@ -67,6 +68,7 @@ def resize_buffer(buffer: pointer[Buffer], size: Index) -> bint:
 
 
 @cfunc
+@inline
 @nogil
 @exceptval(check=False)
 def append_bytes(buffer: pointer[Buffer], data: p_void, size: Index) -> bint:

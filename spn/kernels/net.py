@@ -13,6 +13,7 @@ from cython import (
     final,
     inline,
     nogil,
+    p_void,
     pointer,
     sizeof,
     typeof,
@@ -20,10 +21,10 @@ from cython import (
 )
 from cython.cimports.libc.stdint import int64_t
 from cython.cimports.libc.string import memcpy
-from cython.cimports.spn.kernels.common import Index, Matrix, Vector
+from cython.cimports.spn.kernels.common import Index, Matrix
 from cython.cimports.spn.kernels.tables import Cell, Context, Net, Record, Span
 
-from spn.kernels.memory import Arena
+from spn.kernels.memory import Arena, array_data
 
 
 @final
@@ -33,6 +34,7 @@ class NetTables:
 
     net: Net
     arena: Arena
+    recorded: list[Any]
 
     def __init__(self, tables: Any, controls: Any = None) -> None:
         self.arena = arena = Arena()
@@ -67,14 +69,12 @@ class NetTables:
         load_table(arena, tables.groups, address(net.groups))
         load_table(arena, tables.components, address(net.components))
         load_table(arena, tables.rewards, address(net.rewards))
-        if tables.recorded:
-            count = sum(map(len, tables.recorded))
-            net.recorded = cast(pointer[double], arena.allocate(count, sizeof(double)))
-            target: pointer[double] = net.recorded
-            values: Vector
-            for values in tables.recorded:
-                memcpy(target, address(values[0]), len(values) * sizeof(double))
-                target += len(values)
+        self.recorded = tables.recorded  # They can be long, so they are kept instead of copied.
+        net.recorded = cast(
+            pointer[pointer[double]], arena.allocate(len(self.recorded), sizeof(p_void))
+        )
+        for i, values in enumerate(self.recorded):
+            net.recorded[i] = cast(pointer[double], array_data(values, sizeof(double)))
         net.n_measured = net.size.rewards
         if controls is not None:
             load_controls(arena, controls, net)

@@ -247,7 +247,7 @@ cdef struct Net:
     int* indices
     int64_t* initial
     double* parameters
-    double* recorded  # the values of all replays
+    double** recorded  # the values of each cursor of a replay
     double* bandwidths
     Instruction* instructions
     Program* programs

@@ -7,7 +7,6 @@ from itertools import chain, groupby
 from typing import Any
 
 from spn.core import budget
-from spn.core.arrays import Floats
 from spn.core.compiled.clocks import (
     Clockwork,
     LeafRow,
@@ -49,7 +48,7 @@ from spn.core.net.model import (
     transition_index,
 )
 from spn.core.net.queues import find_fifo_inputs
-from spn.core.net.replays import Cursor, find_cursors, list_cursors
+from spn.core.net.replays import find_cursors, list_cursors
 from spn.core.net.timers import (
     find_refilled,
     find_timers,
@@ -113,7 +112,7 @@ class Tables:
     ) -> None:
         self.indices: list[int] = []
         self.parameters: list[float] = []
-        self.recorded: list[Floats] = []
+        self.recorded = [cursor.values for cursor in list_cursors(net)]
         self.instructions: list[Record] = []
         self.conditions: list[Record] = []
         self.changes: list[Record] = []
@@ -136,7 +135,6 @@ class Tables:
         self._programs = Programs(self._places)
         # The cursors of replays have the first numbers.
         self._columns: dict[object, int] = {**index_items(list_cursors(net))}
-        self._offsets: dict[int, int] = {}  # in `recorded`, by the id of an array
         self._samplers: dict[object, tuple[int, Record]] = {}  # by id of a distribution or a column
         self._changes = all_token_changes(net)
         self._conditions = [
@@ -272,7 +270,13 @@ class Tables:
             interval = distribution.interval if isinstance(distribution, SharedDraw) else ()
             column = self._columns[cursor] if joint < 0 else column
             if (key := (cursor, interval)) not in self._samplers:
-                values = (*interval, *self._add_cursor(cursor))
+                values = (
+                    *interval,
+                    self._columns[cursor],
+                    len(cursor.values),
+                    cursor.start,
+                    cursor.first,
+                )
                 self._samplers[key] = Sampler.REPLAY, _append(self.parameters, values)
         elif key not in self._samplers:
             sampler, parameters = _encode(distribution)
@@ -289,15 +293,6 @@ class Tables:
             "most": row.limits[1],
             "cumulative": row.upto,
         }
-
-    def _add_cursor(self, cursor: Cursor) -> tuple[float, ...]:
-        """Return the parameters of a replay, as ``read_recorded`` in the kernel takes them."""
-        values = cursor.values
-        if id(values) not in self._offsets:
-            self._offsets[id(values)] = sum(map(len, self.recorded))
-            self.recorded.append(values)
-        offset = self._offsets[id(values)]
-        return self._columns[cursor], offset, len(values), cursor.start, cursor.first
 
     def _rank(self, indices: Sequence[int]) -> Record:
         """Order transitions by priority, those with queues last, and return that order's span."""

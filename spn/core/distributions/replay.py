@@ -81,7 +81,8 @@ class Series:
 
 def list_gaps(instants: Ints, rows: Ints | None) -> Series:
     """Return the series of ascending timestamps in nanoseconds, which are not all equal."""
-    gaps = np.diff(instants, prepend=instants[0])
+    gaps = np.zeros_like(instants)
+    np.subtract(instants[1:], instants[:-1], out=gaps[1:])
     # In whole units of the timestamps, the gap between two repetitions keeps all times exact.
     unit = int(np.gcd.reduce(gaps))
     span = int(instants[0]), int(instants[-1])

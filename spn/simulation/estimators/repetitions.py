@@ -64,7 +64,7 @@ from spn.structural.replicas.fusion import is_persistent
 # These values are judgements. For fewer rows, the usual estimators take less than a second.
 MIN_LONG_ROWS = 20_000
 # The warm-up only has to fill the queues. The comparison of states shows whether it has.
-WARM_UP_SHARE = 1 / 16
+WARM_UP_SHARE = 1 / 64
 MIN_WARM_UP_ROWS = 4096
 MIN_BATCHES = 4  # repetitions of a long recording; a short one needs their square
 MAX_PERIOD = 32  # repetitions; by then, the batches of a long recording must also be usable

@@ -111,6 +111,8 @@ def _refuse_censored(selected: Selection, trace: Trace) -> None:
 def _merge_arrivals(trace: Trace) -> tuple[Ints, Ints]:
     """Return the sorted points in time of all files, and their rows."""
     parts = [part.about["arrivals"] for part in trace.parts]
+    if len(parts) == 1:
+        return parts[0].instants, parts[0].lines
     rows = np.concatenate([k * ENTRIES_PER_PART + part.lines for k, part in enumerate(parts)])
     return _sort(np.concatenate([part.instants for part in parts]), rows)
 

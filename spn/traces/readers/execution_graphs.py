@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import numpy as np
-from google.protobuf.message import DecodeError
-from google.protobuf.unknown_fields import UnknownFieldSet
+lazy from google.protobuf.message import DecodeError
+lazy from google.protobuf.unknown_fields import UnknownFieldSet
 
 from spn.core.arrays import Ints
 from spn.traces import classify

@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from functools import cached_property
 from typing import Any
 
-from google.protobuf.message import DecodeError, Message
-from google.protobuf.unknown_fields import UnknownFieldSet
 lazy from google.protobuf import descriptor_pb2, message_factory
+lazy from google.protobuf.message import DecodeError, Message
+lazy from google.protobuf.unknown_fields import UnknownFieldSet
 
 _LENGTH_DELIMITED = 2  # wire type
 

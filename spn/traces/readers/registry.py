@@ -25,7 +25,6 @@ from spn.traces.readers import (
     jsontable,
     jsontrace,
     log_text,
-    logs,
     nsight,
     prometheus,
     stepstats,
@@ -37,6 +36,7 @@ from spn.traces.table import Table
 from spn.traces.tables import frames, text, workbook
 from spn.traces.tables.records import build_trace
 from spn.traces.tables.sheet import TABLE_OPTIONS, Report, Sheet
+lazy from spn.traces.readers import logs
 
 MAX_RECENT_TABLES = 2
 SheetOpener = Callable[[Source, Options, Report], Sheet]
@@ -101,7 +101,7 @@ def _make_table_reader(
 LOG = Reader(
     name="training log",
     recognises=lambda head: not text.has_column_of_durations(head) and logs.recognises(head),
-    read=logs.read,
+    read=lambda source, options: logs.read(source, options),  # noqa: PLW0108 (a lazy import)
     options=frozenset({"column", "pattern", "unit"}),
 )
 READERS: tuple[Reader, ...] = (

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import numpy as np
-from google.protobuf.message import DecodeError
+lazy from google.protobuf.message import DecodeError
 
 from spn.core.arrays import Ints
 from spn.traces import classify

@@ -14,7 +14,7 @@ from itertools import pairwise
 from typing import Any
 
 import numpy as np
-from google.protobuf.message import DecodeError
+lazy from google.protobuf.message import DecodeError
 
 from spn.core.arrays import Ints
 from spn.core.grouping import group_pairs
