@@ -407,6 +407,10 @@ def recognises(head: bytes) -> bool:
     """Detect a length-prefixed metadata message with a version, or followed by a named node."""
     try:
         start, end = record_bounds(head, 0)
+        if (
+            head[start:end][:1] not in b"\x0a\x12"
+        ):  # the tags of its fields; this saves a slow import
+            return False
         metadata = _SCHEMA.parse("GlobalMetadata", head[start:end])
         if not metadata.version:
             node = _SCHEMA.parse("Node", head[slice(*record_bounds(head, end))])

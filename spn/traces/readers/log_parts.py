@@ -12,8 +12,8 @@ from spn.core.arrays import Floats, Ints
 from spn.traces.labels import UNITS
 from spn.traces.readers.log_fields import UNIT
 from spn.traces.readers.log_formats import DURATIONS, NUMBER, parse_number
-from spn.traces.readers.log_series import Series
 from spn.traces.statistics import TIMER_TOLERANCE, differentiate_total, is_running_total
+lazy from spn.traces.readers.log_series import Series
 
 # By "loading", "update" and "communication", the seconds in each record's step, with NaN where they
 # were not logged. "entry" has the position of each record in its file.
