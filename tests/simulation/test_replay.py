@@ -344,3 +344,24 @@ def test_random_order_is_not_taken_for_certain(tmp_path):
     write_log(tmp_path, *make_log(300, 15))
     result = spn.solve(load(tmp_path, QUEUE.replace("fifo", "random")), seed=1, precision=0.05)
     assert result.measures["p99"].error > 0
+
+
+@pytest.mark.parametrize(
+    "delay", ["immediate begin : off -> on", "timed begin : off -> on ~ det(1 s)"]
+)
+def test_choice_that_is_made_once_is_not_taken_for_certain(delay):
+    model = spn.parse(f"""place off = 1, on, left, right
+    {delay}
+    immediate go_left : on -> left  weight 1
+    immediate go_right : on -> right  weight 1
+    timed tick : -> ~ replay([1 s, 2 s])
+    measure left = P(#left > 0)""")
+    assert spn.simulate(model, seed=1, precision=0.1)["left"] == pytest.approx(0.5, abs=0.1)
+
+
+def test_wait_that_was_never_seen_is_not_taken_for_impossible(tmp_path):
+    write_log(tmp_path, *make_log(MIN_LONG_ROWS, 16))
+    text = QUEUE.replace('replay("log.csv", column = "service_ms")', "exp(mean = 2 s)")
+    text += "measure at_once = P(time from arrive to start <= 0 s)"
+    share = spn.solve(load(tmp_path, text, workers=60), seed=1).measures["at_once"]
+    assert share.value == 1 and 0 < share.error < 0.01

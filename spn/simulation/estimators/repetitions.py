@@ -21,7 +21,13 @@ from spn.core.immutable import immutable
 from spn.core.measure import Delay, follows_gradients
 from spn.core.model import Model
 from spn.core.net.components import list_expressions
-from spn.core.net.model import ArcKind, index_timed_transitions
+from spn.core.net.model import (
+    INPUT,
+    ArcKind,
+    find_arc_places,
+    index_timed_transitions,
+    timed_transitions,
+)
 from spn.core.net.replays import list_cursors, list_replays
 from spn.core.note import Note, NoteKind, note_undefined
 from spn.core.provenance import provenance
@@ -46,6 +52,7 @@ from spn.simulation.estimators.delay_quantiles import (
     total_delays,
 )
 from spn.simulation.estimators.estimands import PRECISION, Estimands
+from spn.simulation.estimators.intervals import Interval, unobserved_probability_bound
 from spn.simulation.estimators.quantiles import evaluate_at_quantile
 from spn.simulation.estimators.report import record_options
 from spn.simulation.estimators.samples import Sample
@@ -73,6 +80,7 @@ MAX_FIRINGS_PER_ROW = 1000  # With more, the recording hardly determines the cou
 MAX_KEPT = 2**23  # delays from which a quantile is estimated, in 64 MiB
 # A queue grows without bound if it gains this many standard deviations of a random walk, twice.
 MIN_GROWTH = 4.0
+BLOCK_ROWS = 256  # that count as one independent chance for an event that has not occurred
 STATE_TOLERANCE = 1e-9  # relative; delays at a varying speed are rounded
 
 
@@ -174,6 +182,11 @@ class RepeatedRecording:
 
     def result(self) -> Result:
         """Return the estimates, or raise NotPeriodicError if the usual estimators are needed."""
+        self.engine.run(0, math.inf)
+        if self.engine.drew and not is_persistent(
+            self.model.net
+        ):  # A choice may have lasting effects.
+            raise NotPeriodicError
         rows = self.lengths[self.leader]
         start = max(MIN_WARM_UP_ROWS, round(WARM_UP_SHARE * rows))
         planned = 2  # the repetitions after which the batches are next judged
@@ -254,6 +267,14 @@ class RepeatedRecording:
             return []
         period = self.done[ends[-1] + 1 :]
         if self.engine.drew and not self.has_harmless_ties:
+            # Chance may have selected this period among several: by a choice that is made only once,
+            # or by the phases in which the jobs of a closed net lock.
+            fired = sum(x.counters[Counter.FIRINGS] for x in period) > 0
+            has_choice = (self.engine.counters()[Counter.FIRINGS] > 0)[~fired].any()
+            if has_choice or all(
+                find_arc_places(t, INPUT) for t in timed_transitions(self.model.net)
+            ):
+                return []
             needed = MIN_BATCHES if self.is_long else MIN_BATCHES**2
             seen = self.done[1:][-max(needed, 2 * len(period)) :]
             pairs = zip(seen, seen[len(period) :], strict=False)
@@ -299,7 +320,10 @@ class RepeatedRecording:
         self.latest = self._report(estimates, len(batches), growing)
         if self.until is not None and not growing:
             return self.until(estimates)
-        return all(assessment.excess(x) <= 1 for x in assessment.relevant().keys() - decided)
+        return not any(
+            assessment.excess(x) > 1
+            for x in assessment.relevant().keys() - decided - assessment.unseen.keys()
+        )
 
     def _list_growing(self) -> list[str]:
         """Name the places that gain as many tokens in every repetition."""
@@ -336,12 +360,26 @@ class RepeatedRecording:
             sample = Sample(rows=np.array([x.rows[k] for x in batches]), streams=1, replications=1)
             for name in part.estimands.functions:
                 interval = part.estimands.compute_interval(sample, name, self.options.confidence)
+                if interval.value in (0, 1) and not interval.half_width and name not in decided:
+                    interval = self._bound_unseen(assessment, name, interval, len(batches))
                 assessment.intervals[name] = interval
             for m, _, level in list_quantiles(part.model.measures):
                 if m.name not in decided:
                     pooled = [[self._thin(x, k, len(batches)) for x in batches]]
                     assessment.set_quantile(m.name, partial(estimate_quantile, pooled, m, level))
         return assessment
+
+    def _bound_unseen(
+        self, assessment: Assessment, name: str, interval: Interval, n_batches: int
+    ) -> Interval:
+        """Allow for events that no repetition has shown, such as a wait with many servers."""
+        assessment.unseen[name] = ()
+        if name not in assessment.probabilities:
+            return interval
+        blocks = n_batches * max(self.lengths) // BLOCK_ROWS
+        return interval.with_width(
+            unobserved_probability_bound(self.options.confidence, blocks + 1)
+        )
 
     def _thin(self, repetition: _Repetition, part: int, n_batches: int) -> Floats:
         """Bound the memory by a random subset of some delays, once no period is sought any more."""
