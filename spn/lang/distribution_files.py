@@ -12,7 +12,7 @@ _READING = ("name", "mark", "column", "pattern", *_TABLE)
 FILE_OPTIONS = {
     "fit": (*_READING, "family", "criterion", "method", "zeros", "draws"),
     "empirical": (*_READING, "draws"),
-    "replay": (*_READING, "position"),
+    "replay": (*_READING, "position", "ties"),
     "joint": ("mark", *_TABLE),
 }
 

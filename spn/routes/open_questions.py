@@ -131,7 +131,7 @@ def _matters(net: Net, question: Diagnostic, measure: Measure) -> bool:
     nets = [_stop_at(net, atom.condition) for atom in found if isinstance(atom, Passage)]
     has_long_run = len(nets) < len(found)
     names = set(question.nodes)
-    if question.code == RECORDED_ORDER and depends_only_on_means(net, found):
+    if question.code in (RECORDED_ORDER, "W0406") and depends_only_on_means(net, found):
         return False
 
     def is_raised(net: Net) -> bool:

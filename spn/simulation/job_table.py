@@ -15,6 +15,7 @@ from spn.core.display import ResultBlock, Tabular, make_data_frame
 from spn.core.errors import AnalysisError, make_error, require, suggest
 from spn.core.escapes import escape_cell
 from spn.core.expr.dimensions import NUMBER, TIME
+from spn.core.expr.nodes import as_node
 from spn.core.formatting import count, join_names, number, quantity
 from spn.core.immutable import immutable
 from spn.core.keywords import strict_keywords
@@ -231,7 +232,7 @@ def jobs(  # noqa: PLR0913 (one keyword for each option)
     horizon, warmup : float, optional
         The jobs start between `warmup` and `horizon`, in seconds. The default is the window of the
         measure, as in ``E(time from a to b) over 10 min..11 min``, or else the whole recording
-        if timestamps are replayed.
+        if arrivals are replayed.
     of : str, optional
         The name of a measure, or a delay such as ``"time from arrive to serve"``. It is needed
         unless all delays in the measures of the model have the same start and end.
@@ -269,8 +270,10 @@ def jobs(  # noqa: PLR0913 (one keyword for each option)
     start, end = span_windows(delays) if has_window else (0.0, find_recorded_time(model.net))
     if horizon is not None:
         start, end = 0.0, horizon
+    if end is None:
+        help = "give the time within which they start, as in --horizon 1h (horizon in Python)"
+        raise make_error(AnalysisError, "E0705", "a list of jobs needs a horizon", help=help)
     seed = validate_run(end, seed, engine)
-    assert end is not None
     start = start if warmup is None else warmup
     require(0 <= start < end, "warmup", "at least 0 and less than the horizon", warmup)
     is_count = isinstance(replications, int) and replications >= 1
@@ -316,7 +319,7 @@ def _select_delays(model: Model, of: str | None) -> list[Delay]:
     """Return the delays that `of` names. Raises AnalysisError unless they are of one route."""
     measures = [m for m in model.measures if of in (None, m.name)]
     if of is not None and not measures:
-        if of.isidentifier():
+        if of.isidentifier() or model.text_definition is None:
             help = suggest(of, list(model.measure_names))
             raise make_error(AnalysisError, "E0201", f"there is no measure {of}", help=help)
         form = (
@@ -324,7 +327,7 @@ def _select_delays(model: Model, of: str | None) -> list[Delay]:
             if of.lstrip().startswith(("E(", "P(", "quantile(", "sojourn("))
             else "quantile(0.5, {})"
         )
-        measures = [Measure(name=of, body=mean_of(model, of, form))]
+        measures = [Measure(name=of, body=as_node(mean_of(model, of, form)))]
     delays = _list_delays(measures)
     routes = {x.describe().replace("longest ", "") for x in delays}
     if len(routes) == 1:

@@ -111,11 +111,11 @@ class Cohort:
         if self.count.window:
             chosen = slice(*np.searchsorted(starts, [first or -1, last], side="right"))
             times, has_arrived, numbers = times[chosen], has_arrived[chosen], numbers[chosen]
-        n_finished = np.count_nonzero(has_arrived)
+        n_finished = int(np.count_nonzero(has_arrived))
         tallies: list[float] = [n_finished, 0, 0, math.inf]
         if n_finished < len(times):
             is_left = np.isnan(times)
-            tallies[1] = len(times) - n_finished - np.count_nonzero(is_left)
+            tallies[1] = len(times) - n_finished - int(np.count_nonzero(is_left))
             overtimes = np.take(follower.overtimes, numbers[is_left])
             cut = overtimes[(overtimes < follower.patience) | (overtimes == math.inf)]
             tallies[0] += len(overtimes) - len(cut)  # They are known to miss all limits.

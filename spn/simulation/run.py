@@ -275,7 +275,7 @@ def _run(
         if store is not None:
             store.record.write()
     if list_replays(model.net.compact):
-        result = note_replays(result, model.net.compact)
+        result = note_replays(result, model, options.horizon)
     if result.provenance:
         result = replace(result, provenance=replace(result.provenance, digest=digest(model)))
     if backend is not None:

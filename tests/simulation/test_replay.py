@@ -199,7 +199,7 @@ def test_workers_keep_the_rows_of_their_phases(tmp_path):
     assert spn.solve(load(tmp_path, text))["rounds"] == pytest.approx(1)
 
 
-SERVERS = """param position : count = 0
+SERVERS = """
 place waiting order fifo, free[i in 1..3] = 1, busy[i in 1..3]
 timed arrive : -> waiting ~ replay("log.csv", column = "time")
 immediate start[i in 1..3] : waiting, free[i] -> busy[i]  priority i
@@ -216,6 +216,7 @@ def test_servers_that_share_a_log_are_asked_about(tmp_path):
     waits, period = repeat(times, services, 3)
     result = spn.solve(load(tmp_path, answered), seed=1)
     assert result["queue"] == pytest.approx(waits.sum() / period, rel=1e-9)
+    assert len(result.notes) == 1  # No job is lost or overtaken.
 
 
 def test_classes_of_one_log_share_its_time_axis(tmp_path):
@@ -235,7 +236,7 @@ def test_columns_with_different_rows_are_refused(tmp_path):
     frame = write_log(tmp_path, *make_log(100, 11)).astype(str)
     frame.loc[40, "service_ms"] = ""
     frame.to_csv(tmp_path / "log.csv", index=False)
-    with pytest.raises(spn.ModelError, match="different rows of log.csv"):
+    with pytest.raises(spn.ModelError, match="different rows of log"):
         load(tmp_path)
 
 
@@ -365,3 +366,52 @@ def test_wait_that_was_never_seen_is_not_taken_for_impossible(tmp_path):
     text += "measure at_once = P(time from arrive to start <= 0 s)"
     share = spn.solve(load(tmp_path, text, workers=60), seed=1).measures["at_once"]
     assert share.value == 1 and 0 < share.error < 0.01
+
+
+def test_whole_seconds_are_asked_about_and_can_be_spread(tmp_path):
+    times = np.cumsum(np.random.default_rng(0).exponential(100, 30_000)).astype(int) // 1000 * 1000
+    write_log(tmp_path, times, times * 0)
+    text = """place queue
+    timed arrive : -> queue ~ replay("log.csv", column = "time")
+    timed serve : queue -> ~ exp(mean = 50 ms)  servers 1
+    measure response = sojourn(queue)"""
+    with pytest.raises(OpenQuestionError, match="W0406"):
+        spn.solve(load(tmp_path, text))
+    spread, together = (
+        spn.solve(load(tmp_path, text.replace('"time"', f'"time", ties = {x}')), seed=1)["response"]
+        for x in ("spread", "together")
+    )
+    assert spread == pytest.approx(1 / (20 - 10), rel=0.05)  # M/M/1
+    assert together > 0.3  # A request waits for the 5 before it in its batch, on average.
+
+
+def test_seconds_from_the_start_are_asked_about(tmp_path):
+    times, services = make_log(300, 17)
+    pd.DataFrame({"t": times / 1000, "service_ms": services}).to_csv(
+        tmp_path / "log.csv", index=False
+    )
+    with pytest.raises(spn.ModelError, match=r"diff\(t\)"):
+        load(tmp_path, QUEUE.replace('"time"', '"t", unit = "s"'))
+    model = load(tmp_path, QUEUE.replace('"time"', '"diff(t)", unit = "s"'))
+    assert spn.solve(model)["mean"] == pytest.approx(repeat(times, services, 3)[0].mean() / 1000)
+
+
+@pytest.mark.parametrize("is_unix", [False, True])
+def test_arrivals_from_ends_and_durations(tmp_path, is_unix):
+    times, services = make_log(300, 18)
+    times = times + np.arange(300)
+    frame = write_log(tmp_path, times + services, services, np.argsort(times + services))
+    if is_unix:
+        frame["time"] = (1_772_442_000_000 + times + services)[frame.index] / 1000
+        frame.to_csv(tmp_path / "log.csv", index=False, float_format="%.3f")
+    model = load(tmp_path, QUEUE.replace('"time"', '"time - service_ms"'))
+    assert spn.jobs(model, of="mean")["delay"] == pytest.approx(
+        list_waits(times, services, 3) / 1000
+    )
+
+
+def test_series_that_cannot_be_replayed_are_refused():
+    with pytest.raises(spn.DataError, match="out of order"):
+        spn.replay(pd.Series(pd.to_datetime([5, 1, 9], unit="s")))
+    with pytest.raises(spn.DataError, match="Unix time"):
+        spn.replay(pd.Series([1.7e12, 1.8e12]))

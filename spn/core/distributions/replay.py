@@ -74,6 +74,11 @@ class Series:
         return float(self.values.mean()), float(self.values.var())
 
     @cached_property
+    def tied_share(self) -> float:
+        """The share of the timestamps that equal the previous one."""
+        return 1 - np.count_nonzero(self.values) / len(self.values) if self.span else 0.0
+
+    @cached_property
     def ordered(self) -> Floats:
         """The values in ascending order."""
         return np.sort(self.values)
@@ -103,6 +108,8 @@ class Replay(Distribution):
         keep the rows together.
     position : {"", "own", "shared", "spread"}
         How the transitions that replay this series divide it; "" is the default.
+    ties : {"", "spread", "together"}
+        What the model says about equal timestamps.
     arguments : str
         The file and its options as model text, or "" if no file has these values.
     """
@@ -112,6 +119,7 @@ class Replay(Distribution):
     origin: str = ""
     selection: str = ""
     position: str = ""
+    ties: str = ""
     arguments: str = field(default="", compare=False)
     digest: str = field(init=False, repr=False)
     family: ClassVar[str] = "replay"

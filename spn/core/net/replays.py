@@ -20,7 +20,15 @@ from spn.core.expr.nodes import constant
 from spn.core.grouping import group_pairs
 from spn.core.immutable import immutable
 from spn.core.net.joint import correlated_rows
-from spn.core.net.model import Net, Timed, cached_by_net, timed_transitions, transition_index
+from spn.core.net.model import (
+    INPUT,
+    Net,
+    Timed,
+    cached_by_net,
+    find_arc_places,
+    timed_transitions,
+    transition_index,
+)
 
 type Use = tuple[Timed, Replay]
 
@@ -109,13 +117,13 @@ def find_cursors(net: Net) -> dict[tuple[str, Replay], Cursor]:
 
 
 def find_recorded_time(net: Net) -> float | None:
-    """Return the seconds in which all replayed timestamps occur once, if there are any."""
+    """Return the seconds in which all replayed arrivals occur once, if there are any."""
     times = []
     for (name, replay), cursor in find_cursors(net).items():
         t = net.transitions[transition_index(net)[name]]
         assert isinstance(t, Timed)
         factor = constant(fold(t.scale / t.speed))
-        if replay.series.span and factor:
+        if factor and replay.mean() and (replay.series.span or not find_arc_places(t, INPUT)):
             # This ends halfway between the last timestamp and the first of the next repetition.
             gaps = cursor.first + cursor.values.sum() - cursor.values[0] / 2
             times.append(float(factor) * t.distribution.mean() / replay.mean() * gaps)

@@ -404,8 +404,8 @@ def _passage(atom: Passage | Delay, time: Dimension) -> ast.Expr:
         )
         if atom.window is None:
             return call
-        first, last = (_value(x, time) for x in atom.window)
-        return ast.Timed(call, first, last, False, _SPAN)
+        begin, finish = (_value(x, time) for x in atom.window)
+        return ast.Timed(call, begin, finish, False, _SPAN)
     end = _condition(atom.condition)
     if atom.reward is not None:
         return ast.TotalUntil(_long_run_measure(atom.reward), end, _SPAN)

@@ -422,5 +422,5 @@ class RepeatedRecording:
             yield note_undefined(undefined)
         for part, tracker in self.trackers.items():
             yield from note_exits(
-                net, part.delays[0], part.model.measure_names, *tracker.count_jobs()
+                net, part.delays[0], tuple(part.model.measure_names), *tracker.count_jobs()
             )

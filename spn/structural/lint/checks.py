@@ -42,7 +42,11 @@ from spn.structural.lint.queues import (
     check_queue_weights,
     check_token_order,
 )
-from spn.structural.lint.recordings import ask_about_order, ask_about_positions
+from spn.structural.lint.recordings import (
+    ask_about_coarse_clocks,
+    ask_about_order,
+    ask_about_positions,
+)
 from spn.structural.lint.servers import (
     ask_about_rates,
     ask_about_resources,
@@ -81,6 +85,7 @@ def lint_given_values(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
     yield from check_dead_nodes(net, hints.varying)
     yield from ask_about_order(net)
     yield from ask_about_positions(net)
+    yield from ask_about_coarse_clocks(net)
 
 
 def _list_diagnostics(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:

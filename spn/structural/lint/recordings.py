@@ -1,17 +1,22 @@
-"""The questions about recorded values: whether their order counts, and who gets which row."""
+"""The questions about recorded values: their order, their clock, and who gets which row."""
 
 from collections.abc import Iterator
 
 from spn.core.distributions.base import Distribution
+from spn.core.distributions.replay import Replay
 from spn.core.errors import RECORDED_ORDER, Diagnostic
+from spn.core.expr.dimensions import TIME
 from spn.core.expr.nodes import ONE, Node
+from spn.core.formatting import percent, quantity
 from spn.core.grouping import group_pairs
 from spn.core.measure import Average, Throughput, Utilisation
 from spn.core.net.model import INPUT, OUTPUT, Net, find_arc_places, timed_transitions
 from spn.core.net.names import get_array, list_indices, name_arrays
-from spn.core.net.replays import group_by_table, list_replays, name_reader
+from spn.core.net.replays import Use, group_by_table, list_replays, name_reader
 from spn.structural.lint.questions import ask
 lazy from spn.structural.replicas.fusion import is_persistent
+
+MIN_TIED_SHARE = 0.5  # With fewer ties, a result only gets a note.
 
 
 def ask_about_order(net: Net) -> Iterator[Diagnostic]:
@@ -99,3 +104,36 @@ def ask_about_positions(net: Net) -> Iterator[Diagnostic]:
                     "they are separate workers, which start at different rows",
                 ),
             )
+
+
+def ask_about_coarse_clocks(net: Net) -> Iterator[Diagnostic]:
+    """Ask about timestamps whose rounding makes most jobs come in batches."""
+    for t, replay in list_coarse_clocks(net, MIN_TIED_SHARE, 1.0):
+        yield ask(
+            "W0406",
+            f"{describe_clock(replay)}, and other delays are shorter: do those jobs come together?",
+            t.delay_span,
+            [t.name],
+            ('give the replay the option ties = "spread"', "the clock has rounded their times"),
+            ('give the replay the option ties = "together"', "they come at the same instant"),
+        )
+
+
+def list_coarse_clocks(net: Net, share: float, ratio: float) -> Iterator[Use]:
+    """Yield the replays with this `share` of ties, whose tick is `ratio` times a mean delay or more."""
+    for t, replay in list_replays(net):
+        if replay.series.tied_share >= share and not replay.ties:
+            tick = float(replay.series.resolution) * t.distribution.mean() / replay.mean()
+            others = (
+                u for u in timed_transitions(net) if find_arc_places(u, INPUT) and not u.transfer
+            )
+            if any(0 < ratio * u.distribution.mean() <= tick for u in others if u is not t):
+                yield t, replay
+
+
+def describe_clock(replay: Replay) -> str:
+    """Say how coarse the timestamps of a replay are."""
+    return (
+        f"the timestamps of {replay.file or 'a replay'} have steps of {quantity(replay.series.resolution, TIME)}, "
+        f"so {percent(replay.series.tied_share, 2)} equal the previous one"
+    )

@@ -125,7 +125,7 @@ def _fit_family(name: str, buckets: Buckets) -> Alternative:
     if name != "mix_lognormal":
         return _score(name, buckets, partial(_estimate, name, buckets))
     # A mixture must leave a degree of freedom, or it would fit any counts.
-    most = min(MAX_COMPONENTS, (np.count_nonzero(buckets.counts) - 1) // 3)
+    most = min(MAX_COMPONENTS, (int(np.count_nonzero(buckets.counts)) - 1) // 3)
     mixtures = [
         _score(name, buckets, partial(_maximise, buckets, _build_mixture, *start))
         for size in range(2, most + 1)

@@ -168,8 +168,8 @@ def _describe_order(x: Floats, window: int, ratio: float, are_gaps: bool) -> Ord
         end = 1 - end
     recorded, shuffled = ends[end]
     times = [total if are_gaps else total / window for total in ends[end]]
-    unit, size = common_unit(times, TIME)
-    ours, theirs = (f"{number(time / size, 3)} {unit}" for time in times)
+    unit, factor = common_unit(times, TIME)
+    ours, theirs = (f"{number(time / factor, 3)} {unit}" for time in times)
     if are_gaps:
         subject = f"the {('busiest', 'quietest')[end]} {window:,} arrivals in a row take {ours}"
     else:

@@ -21,6 +21,7 @@ from spn.traces.records import (
 )
 from spn.traces.tables.censoring import require_complete
 
+_MAX_SECONDS = 1e9  # the Unix time of 2001
 _POOLING = (CHANGING_RATE, QUIET_DAYS, POOLED_GROUPS, ZERO_DURATION)
 
 
@@ -69,7 +70,11 @@ def read_recorded(
     selected = select_durations(data, name, mark, options)
     trace, values, entries = selected.trace, selected.nanoseconds, selected.entries
     if trace is None or values is None:
-        values = np.rint(validate_durations(selected.durations) * 1e9).astype(np.int64)
+        seconds = validate_durations(selected.durations)
+        if seconds.max(initial=0.0) > _MAX_SECONDS:
+            message = f"{seconds.max():.4g} s is too long for a duration, and may be a Unix time"
+            raise make_meaning_error(message, help="convert timestamps with pandas.to_datetime")
+        values = np.rint(seconds * 1e9).astype(np.int64)
         return Recorded(nanoseconds=values, rows=np.arange(len(values)) + 1, source=selected.source)
     _refuse_censored(selected, trace)
     warnings = trace.warnings(ignore=_POOLING)

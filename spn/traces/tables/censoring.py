@@ -37,7 +37,7 @@ _STATUS = re.compile(r"(?i)(state|status)( name| category)?$")
 _OWN_STATUS = re.compile(
     r"((job|task|ticket|issue|case|incident|run|request) )?(state|status)( name| category)?"
 )
-_TIMED_OUT = re.compile(r"timed? ?out")
+_TIMED_OUT = re.compile(r"timed? ?out|deadline exceeded")  # the latter is gRPC's
 _RUNNING = r"(still )?running|(work )?in progress|ongoing"
 _WAITING = r"pending|queued|waiting( .+)?|new|to do"
 _UNFINISHED = re.compile(

@@ -26,7 +26,7 @@ def find_limit(durations: Ints | Floats) -> int:
     # With a coarse clock, the next band is empty because it lies between two ticks.
     levels, counts = np.unique(durations[durations < pile[0]], return_counts=True)
     beyond = np.cumsum(counts[::-1])
-    last = min(np.searchsorted(beyond, NEIGHBOURS), len(levels) - 1)
+    last = min(int(np.searchsorted(beyond, NEIGHBOURS)), len(levels) - 1)
     if len(levels) < MIN_LEVELS or len(pile) < RATIO * max(counts[-1], counts[-3:].mean()):
         return 0
     # A few durations may be close by chance. At a constant density, their number is binomial.
@@ -36,5 +36,5 @@ def find_limit(durations: Ints | Floats) -> int:
         return 0
     # The band also has durations that ended shortly before the limit.
     excess = np.arange(len(pile), 0, -1) - RATIO * usual * (top - pile) / width
-    step = 10 ** max(0, int(np.log10(width)) - 1)
+    step: int = 10 ** max(0, int(np.log10(width)) - 1)
     return int(pile[excess.argmax()]) // step * step

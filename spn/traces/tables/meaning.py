@@ -17,6 +17,7 @@ from spn.core.formatting import shorten
 from spn.core.immutable import immutable
 from spn.core.shell import quote
 from spn.traces.errors import advise_option, make_meaning_error
+from spn.traces.files import IN_ORDER
 from spn.traces.labels import Role, is_index, is_step_time, parse_label, split_words
 from spn.traces.readers.log_parts import classify_part
 from spn.traces.statistics import may_be_either
@@ -197,6 +198,14 @@ def _interpret(sample: Sample, column: Column, *, is_named: bool) -> Meaning:
     if names_duration(column) or sample.find_named("bytes", "size", "size_bytes", "msg_size"):
         return meaning
     diff = f"diff({column.text})"
+    if IN_ORDER in sample.sheet.options and (
+        is_rising or _is_nearly_sorted(sample.read_numbers(column))
+    ):
+        raise make_meaning_error(
+            f"column {column.text!r} of {sample.sheet.path} follows its rows, so it may be a running clock",
+            help=f'give column = "{diff}" if it holds points in time; if each cell is a duration, call the '
+            "column duration, or use empirical(…) for a table that is sorted",
+        )
     may_be_instants = names_instant(column) or (
         sample.contents[column] is Content.CLOCK and (is_rising or sample.find_days())
     )

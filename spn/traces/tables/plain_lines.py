@@ -48,11 +48,11 @@ def split_plain_lines(passage: str, separator: str, first_line: int) -> Block | 
             starts, ends = (bounds - np.searchsorted(doubled, bounds) for bounds in (starts, ends))
     if "'" in passage and (codes[starts] == _APOSTROPHE).any():
         return None  # It may escape a formula.
-    starts, ends = (bounds.astype(np.uint32).reshape(-1, width) for bounds in (starts, ends))
-    lacks_first = starts[:, 0] == ends[:, 0]
-    if (starts[lacks_first] == ends[lacks_first]).all(axis=1).any():
+    left, right = (bounds.astype(np.uint32).reshape(-1, width) for bounds in (starts, ends))
+    lacks_first = left[:, 0] == right[:, 0]
+    if (left[lacks_first] == right[lacks_first]).all(axis=1).any():
         return None
-    return Block(data, first_line + np.arange(len(starts)), starts, ends)
+    return Block(data, first_line + np.arange(len(left)), left, right)
 
 
 def _encode(passage: str) -> bytes:
@@ -91,4 +91,4 @@ def _remove_quotes(codes: Bytes, quotes: Ints, starts: Ints, ends: Ints) -> Ints
         return None
     starts[cells] += 1
     ends[cells] -= 1
-    return closing[:-1][is_doubled]
+    return np.asarray(closing[:-1][is_doubled])

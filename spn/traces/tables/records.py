@@ -333,7 +333,7 @@ def _add_records(
     )
     table.extend(
         len(entries),
-        label=labels[operations[entries] if len(labels) > 1 else 0],
+        label=labels[operations[entries]] if len(labels) > 1 else int(labels[0]),
         thread=0 if threads is None else threads[rows[entries]],
         start_ns=NO_TIME if times.starts is None else times.starts[entries],
         duration_ns=durations[entries],

@@ -76,7 +76,8 @@ class Texts(Sequence[str]):
     def read_bytes(self, width: int, rows: Ints | slice = slice(None)) -> Bytes:
         """Return `width` bytes from the start of each cell, which may reach beyond its end."""
         windows = np.ndarray(len(self.data) - width + 1, f"V{width}", self.data, strides=(1,))
-        return windows[self.starts[rows]].view(np.uint8).reshape(-1, width)
+        cells: Bytes = windows[self.starts[rows]].view(np.uint8).reshape(-1, width)
+        return cells
 
     def read_padded(self, width: int) -> Bytes:
         """Return the first `width` bytes of each cell, padded with zeros."""
@@ -97,7 +98,7 @@ class Texts(Sequence[str]):
     def test(self, predicate: Callable[[str], object]) -> Flags:
         """Return which cells meet a condition, which is evaluated once for each distinct cell."""
         cells, codes = self.distinct
-        return np.array([bool(predicate(cell)) for cell in cells], dtype=bool)[codes]
+        return np.array([bool(predicate(cell)) for cell in cells], dtype=bool).take(codes)
 
     def group_by_form(
         self, pattern: re.Pattern[str]
@@ -128,8 +129,8 @@ class Texts(Sequence[str]):
         if width > MAX_WIDTH:
             return rows, rows
         cells = self.read_padded(width + -width % 8).tobytes()
-        words = np.frombuffer(cells.translate(table) if table else cells, np.uint64)
-        words = words.reshape(len(self), -1)
+        flat = np.frombuffer(cells.translate(table) if table else cells, np.uint64)
+        words = flat.reshape(len(self), -1)
         hashes = lengths.astype(np.uint64)
         for column in words.T:
             hashes = (hashes ^ column) * _MULTIPLIER
