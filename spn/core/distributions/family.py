@@ -7,13 +7,14 @@ and values in the distribution's constructor. Both raise ValueError with a messa
 import math
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import field
 from enum import StrEnum
 from fractions import Fraction
 
 from spn.core.distributions.base import FULL, Distribution, Style
 from spn.core.distributions.percentiles import USUAL, Shapes, is_statistic, match_statistics
 from spn.core.expr.nodes import Exact
-from spn.core.immutable import immutable
+from spn.core.immutable import ADDED, immutable
 
 MAX_MAGNITUDE = 1e100  # third moments and ratios of such numbers still fit into a float
 SUPPORTED_RANGE = "between 1e-100 and 1e100 in magnitude"
@@ -81,7 +82,7 @@ class Family:
     distribution: type[Distribution]
     forms: tuple[Form, ...]
     summary: str
-    shapes: Shapes | None = None
+    shapes: Shapes | None = field(default=None, metadata=ADDED)
 
     def signatures(self) -> str:
         texts = [form.signature() for form in self.forms]
