@@ -13,7 +13,7 @@ from spn.core.errors import DataError, make_error
 from spn.core.formatting import duration, join_names
 from spn.traces.classify import by_name
 from spn.traces.labels import is_step_time
-from spn.traces.readers.log_parts import classify_part
+from spn.traces.parts import classify_part
 from spn.traces.records import Kind, Trace
 from spn.traces.statistics import CLOCK_TOLERANCE
 from spn.traces.steps import count_warmup

@@ -9,7 +9,7 @@ import numpy as np
 from spn.traces.readers.log_facts import Facts
 from spn.traces.readers.log_formats import Timer
 from spn.traces.readers.log_series import Line
-from spn.traces.readers.timestamps import parse_clock
+from spn.traces.timestamps import parse_clock
 
 Groups = dict[tuple[Timer, int, str], list[Line]]  # by timer, rank and length of a bar
 MIN_ETA = 5  # seconds; a shorter remaining time is rounded too coarsely to give that of a step

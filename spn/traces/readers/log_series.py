@@ -13,16 +13,6 @@ from spn.core.formatting import count, format_time
 from spn.traces.labels import UNITS
 from spn.traces.readers.log_facts import Facts
 from spn.traces.readers.log_formats import DURATIONS, STEP_NUMBER, Timer, parse_number
-from spn.traces.readers.timestamps import (
-    CLOCK_WINS,
-    CONTRADICTED,
-    MIN_SPAN,
-    ClockCheck,
-    compare_with_clock,
-    find_resolution,
-    parse_clock,
-    read_timestamp,
-)
 from spn.traces.statistics import (
     CLOCK_TOLERANCE,
     TIMER_TOLERANCE,
@@ -32,6 +22,16 @@ from spn.traces.statistics import (
 )
 from spn.traces.steps import MIN_SLOWDOWN, WARMUP_RATIO, count_warmup
 from spn.traces.tables.columns import MAX_TIME_NS
+from spn.traces.timestamps import (
+    CLOCK_WINS,
+    CONTRADICTED,
+    MIN_SPAN,
+    ClockCheck,
+    compare_with_clock,
+    find_resolution,
+    parse_clock,
+    read_timestamp,
+)
 
 PATTERN_HELP = 'give a --pattern such as "step {step} took {time}{unit}"'
 MAX_LISTED = 8

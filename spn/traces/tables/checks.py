@@ -13,17 +13,12 @@ from spn.core.shell import quote
 from spn.traces.errors import advise_option, make_meaning_error
 from spn.traces.files import IN_ORDER
 from spn.traces.labels import is_index, is_step_time, parse_label
-from spn.traces.readers.timestamps import (
-    CONTRADICTED,
-    compare_with_clock,
-    find_resolution,
-    read_timestamp,
-)
 from spn.traces.records import POOLED_GROUPS
 from spn.traces.tables.columns import Column
 from spn.traces.tables.notation import Content
 from spn.traces.tables.roles import Roles, Sample
 from spn.traces.tables.sheet import Report
+from spn.traces.timestamps import CONTRADICTED, compare_with_clock, find_resolution, read_timestamp
 
 # Groups of rows count as different if they have this size and their quartiles are this far apart.
 MIN_GROUP = 8

@@ -19,7 +19,7 @@ from spn.core.shell import quote
 from spn.traces.errors import advise_option, make_meaning_error
 from spn.traces.files import IN_ORDER
 from spn.traces.labels import Role, is_index, is_step_time, parse_label, split_words
-from spn.traces.readers.log_parts import classify_part
+from spn.traces.parts import classify_part
 from spn.traces.statistics import may_be_either
 from spn.traces.tables.aggregates import refuse_statistics
 from spn.traces.tables.columns import (

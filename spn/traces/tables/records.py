@@ -14,8 +14,8 @@ from spn.traces.classify import by_name, find_pattern
 from spn.traces.errors import advise_option, make_meaning_error
 from spn.traces.files import IN_ORDER
 from spn.traces.labels import UNITS, Role, parse_label
+from spn.traces.parts import Parts, classify_part, combine_parts
 from spn.traces.ranks import Position
-from spn.traces.readers.log_parts import Parts, classify_part, combine_parts
 from spn.traces.records import (
     CHANGING_RATE,
     NEGATIVE_DURATION,
