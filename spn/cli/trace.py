@@ -1,14 +1,14 @@
 """The ``spn trace`` command."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any
 
 from typer import Argument
 
 from spn.cli.codes import Code
-from spn.cli.command import Force, Strict, TableCommand, Verbose, option
+from spn.cli.command import Force, Strict, TableCommand, TracedLayout, Verbose, Warmup, option
 from spn.cli.inputs import trace_path
 from spn.cli.terminal import print_blocks, print_json, print_note
 from spn.core.display import ResultBlock
@@ -16,19 +16,20 @@ from spn.core.expr.dimensions import TIME
 from spn.core.formatting import count, number, quantity
 from spn.core.output_kinds import OutputKind
 from spn.core.table import Align, Column, Table
-lazy from spn.sgd.reading.recording import read_recording
+lazy from spn.sgd.job.layout import parse_degrees
+lazy from spn.sgd.reading.sources import UNUSED_LOG, read_records
+lazy from spn.sgd.reading.summary import summarise
 lazy from spn.traces.export import write_records
 lazy from spn.traces.fitting.inputs import require_durations
-lazy from spn.traces.readers.folders import list_files
-lazy from spn.traces.readers.registry import read, sound
-lazy from spn.traces.records import Problem
-lazy from spn.traces.summary import summary
+lazy from spn.traces.readers.registry import sound
+lazy from spn.traces.records import HOROVOD, Problem
 
 MAX_LISTED = 12  # nodes, ranks and links
 _PHASE_MEANINGS = {
-    "exposed": "communication not hidden by computation",
+    "exposed": "waiting for communication",
     "update": "the optimizer",
-    "local": "the step without exposed communication",
+    "local": "step minus exposed",
+    "wait": "waiting for data or the host",
 }
 
 
@@ -45,9 +46,8 @@ class ShowTrace(TableCommand):
     """
 
     files: Annotated[list[str], Argument(metavar="TRACE", help="Trace files or folders.")]
-    censored: Annotated[
-        Literal["0"] | None, option("Take durations that seem to be cut short as complete.")
-    ] = None
+    warmup: Warmup = None
+    layout: TracedLayout = None
     strict: Strict = False
     verbose: Verbose = False
     output: Annotated[
@@ -59,10 +59,8 @@ class ShowTrace(TableCommand):
         return OutputKind.RECORDS
 
     def run(self) -> int:
-        paths = list_files(map(trace_path, self.files))
-        recording = read_recording(paths[0])
-        options = self.reader_options() | self.values("censored")
-        trace = read(paths[0] if len(paths) == 1 else paths, **options)
+        records = read_records(list(map(trace_path, self.files)), self.reader_options())
+        trace = records.trace
         require_durations(trace)
         if self.strict:
             sound(trace)
@@ -70,9 +68,8 @@ class ShowTrace(TableCommand):
             print_note(
                 f"{count(write_records(trace, self.output), 'record')} written to {self.output}"
             )
-        data = summary(trace, self.mark)
-        if data["steps"]["count"] and not trace.is_table():
-            recording = replace(recording, profiled_time=data["steps"]["phases"][0]["mean"])
+        stated = parse_degrees(self.layout) if self.layout else {}
+        data, recording = summarise(records, stated, self.mark, self.warmup)
         if recording.step_time:
             data["recording"] = {name: value for name, value, *_ in recording.list_facts()}
         if self.json:
@@ -81,9 +78,12 @@ class ShowTrace(TableCommand):
         for problem in (
             *data["problems"],
             *data["steps"]["left_out"],
-            *data["collectives"]["problems"],
+            # With one rank, every collective lacks its peers, which needs no note.
+            *(data["collectives"]["problems"] if self.verbose or len(data["ranks"]) > 1 else ()),
         ):
             print_note(str(Problem(**problem)))
+        for warning in (*data["steps"]["warnings"], *map(UNUSED_LOG.format, records.unused)):
+            print_note(warning)
         blocks = [*_overview(data), *_steps(data["steps"]), *_communication(data)]
         blocks += recording.describe()
         if self.verbose or not data["steps"]["count"]:
@@ -119,7 +119,7 @@ def _records(data: dict[str, Any]) -> Iterator[ResultBlock]:
         f"{count(sum(f['events'] for f in files), 'entry', 'entries')}, {span}, "
         f"{count(data['dependencies'], 'dependency', 'dependencies')}"
     )
-    process = "tensor" if data["format"] == "Horovod timeline" else "node"
+    process = "tensor" if data["format"] == HOROVOD else "node"
     for noun, key in ((process, "nodes"), ("rank", "ranks")):
         if names := [str(name) for name in data[key] if name != ""]:
             more = " …" if len(names) > MAX_LISTED else ""
@@ -146,7 +146,9 @@ def _records(data: dict[str, Any]) -> Iterator[ResultBlock]:
 
 def _steps(steps: dict[str, Any]) -> Iterator[ResultBlock]:
     if not steps["count"]:
-        yield f"no steps: {steps['why']}" if "why" in steps else "no complete step"
+        yield f"no steps: {steps['why']}"
+        if steps["help"]:
+            yield f"help: {steps['help']}"
         return
     columns = _columns(
         "phase", *(("mean", "cv", "min", "max") if steps["count"] > 1 else ("time",))
@@ -165,10 +167,8 @@ def _steps(steps: dict[str, Any]) -> Iterator[ResultBlock]:
         yield "cv is the coefficient of variation: the standard deviation divided by the mean."
     marks = "the profiler's step marks" if steps["marked_by"] == "marks" else steps["marked_by"]
     yield f"Steps were detected by {marks}."
-    if len(rows) > 1:
+    if steps["numbers"] and len(rows) > 1:
         yield f"Phases were timed on the {'device' if steps['on_device'] else 'host (the CPU)'}."
-    if steps["device_period"] is not None:
-        yield f"On the device, a step ends every {_time(steps['device_period'])} on average."
     if size := steps["bytes"]:
         spread = ""
         if size["least"] != size["most"]:

@@ -6,7 +6,6 @@ from spn.traces.readers.registry import read, sound
 from spn.traces.records import NO_TIME, Collective, Kind, Layer, Origin, Problem, Trace
 from spn.traces.rows import read_rows
 from spn.traces.steps import PHASES, Steps, busy, steps
-from spn.traces.summary import summary
 from spn.traces.transfers import Phases, phases
 
 __all__ = [
@@ -28,6 +27,5 @@ __all__ = [
     "read_rows",
     "sound",
     "steps",
-    "summary",
     "write_records",
 ]

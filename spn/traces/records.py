@@ -30,6 +30,7 @@ NEGATIVE_DURATION = "negative duration"
 TABLE_FORMATS = frozenset({"CSV", "JSON", "Parquet", "workbook", "DataFrame", "training log"})
 # In these formats, each step is one run of a TensorFlow graph, and nothing between runs is recorded.
 GRAPH_RUN_FORMATS = frozenset({"TensorFlow RunMetadata", "TensorFlow timeline"})
+HOROVOD = "Horovod timeline"
 NO_END = "start without an end, left out"
 CHANGING_RATE = "the arrival rate changes over the day"
 QUIET_DAYS = "days that differ"
@@ -216,7 +217,9 @@ class Trace(Tabular):
         records = []
         for name in self.operations:
             mask = self.select(name)
-            kind = Kind(int(self.kind[mask][0])).name.lower() if mask.any() else ""
+            # The names in a table need not be those of training: "push" may be a git event.
+            has_kind = mask.any() and not self.is_table()
+            kind = Kind(int(self.kind[mask][0])).name.lower() if has_kind else ""
             records.append(duration_statistics(name, self.duration_ns[mask]) | {"kind": kind})
         return sorted(records, key=lambda r: (-r["total"], r["name"]))
 

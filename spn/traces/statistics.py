@@ -99,9 +99,8 @@ def statistics_table(records: list[dict[str, Any]], heading: str, title: str) ->
         )
         for r in records
     )
-    return Table(
-        (Column(heading), *numbers, Column("cv", Align.POINT), Column("kind")), rows, title
-    )
+    kind = Column("kind" if any(r.get("kind") for r in records) else "")
+    return Table((Column(heading), *numbers, Column("cv", Align.POINT), kind), rows, title)
 
 
 def _abbreviate(name: str) -> str:

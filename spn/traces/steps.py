@@ -42,6 +42,7 @@ from spn.traces.kernels import find_incomplete_steps, launch_times
 from spn.traces.periodicity import first_of_period
 from spn.traces.records import (
     GRAPH_RUN_FORMATS,
+    HOROVOD,
     NO_TIME,
     WARMUP_STEP,
     Collective,
@@ -55,6 +56,7 @@ PHASES = ("step", "compute", "communication", "exposed", "update", "local", "wai
 # Values of `Steps.marked_by`. The name of the operation follows PERIODIC.
 MARKS = "marks"
 OPTIMIZER = "optimizer calls"
+REDUCTIONS = "the all-reduces of the largest tensor"
 PERIODIC = "repeated structure, each beginning with"
 # A job may really send different amounts in different steps. Fewer bytes count as lost records only
 # if there are this many steps, and this fraction of them transfers the same number of bytes.
@@ -475,6 +477,8 @@ def _find_boundaries(trace: Trace, mark: str | None) -> _Boundaries:
             f"{trace.path} has no start times, so steps cannot be detected",
             help=help,
         )
+    if trace.origin.format == HOROVOD and len(ends := find_reduction_ends(trace)) > 1:
+        return _from_edges(trace, [trace.part == 0], [ends], trace.end_ns - 1, REDUCTIONS)
     if (boundaries := _from_optimizer(trace)) is not None:
         return boundaries
     operation = first_of_period(trace)
@@ -489,6 +493,14 @@ def _find_boundaries(trace: Trace, mark: str | None) -> _Boundaries:
             notes=tuple(trace.warnings()),
         )
     return _from_operation(trace, operation, f"{PERIODIC} {operation}")
+
+
+def find_reduction_ends(trace: Trace) -> Ints:
+    """Return when the all-reduces of the largest tensor in a Horovod timeline end, once a step."""
+    reductions = np.flatnonzero(trace.named("ALLREDUCE") & (trace.part == 0))
+    tensors = trace.thread[reductions]
+    largest = np.bincount(tensors, trace.bytes[reductions].clip(1), minlength=1).argmax()
+    return trace.end_ns[reductions[tensors == largest]]
 
 
 def _profiler_boundaries(trace: Trace) -> _Boundaries:
@@ -602,7 +614,7 @@ def _select_complete(
         duration = boundaries.duration[run]
         record_counts = records[run]
         # Without a mark to end it, the last step can lack a pause or contain the program's exit.
-        is_open = len(run) > 3 and boundaries.by not in (MARKS, OPTIMIZER)
+        is_open = len(run) > 3 and boundaries.by not in (MARKS, OPTIMIZER, REDUCTIONS)
         is_fragment = (
             len(run) > 1
             and record_counts[-1] < np.median(record_counts[:-1]) / 2

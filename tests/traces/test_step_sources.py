@@ -16,7 +16,6 @@ import spn
 from spn.sgd.job.slow_steps import is_smoothed
 from spn.traces.fitting import fit_file
 from spn.traces.statistics import is_running_total
-from spn.traces.summary import summary
 
 N = 120
 TIMES = np.random.default_rng(1).gamma(44, 0.0225, N).round(3)  # on both sides of 1 s
@@ -240,7 +239,6 @@ def test_phases_are_added_up(
 
     path = write(tmp_path, line, f"step,phase,duration_s,{clock or 'note'}")
     assert read_steps(path)[0] == pytest.approx(TIMES, rel=1e-4)
-    assert summary(spn.read_trace(path))["steps"]["count"] == N
     if update:
         updates = [step.update for step in spn.read_profile(spn.read_trace(path)).steps]
         assert updates == pytest.approx(update * TIMES, rel=0.01)

@@ -3,8 +3,8 @@
 ``read`` is the entry point. The other modules have these tasks:
 
 - Sort the files of a request, and parse each once: ``sources``.
-- Measure the steps: ``measurement`` for a profiler's trace, using ``phases`` and ``timeline``;
-  ``chakra``, ``horovod`` and ``tables`` for the other formats.
+- Measure the steps: ``steps`` chooses ``measurement`` for a profiler's trace, using ``phases`` and ``timeline``,
+  or ``chakra``, ``horovod`` or ``tables`` for the other formats. ``summary`` describes them for ``spn trace``.
 - Recognise how the workers cooperate: ``groups``, ``collectives``, ``pipelines``, ``servers`` and,
   for the dependencies in TensorFlow traces, ``graphs``.
 - Add the measurements of ``spn record``: ``recording``.

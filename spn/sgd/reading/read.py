@@ -2,9 +2,8 @@
 
 `read_profile` parses the files with `sources`, and `analyse_records` goes through these stages:
 
-1. `read_groups` collects what the metadata and the user say about the layout.
-2. `_read_steps` measures the steps, with the reader that suits the format. One rank is kept of each
-   tensor-parallel group.
+1. `read_steps` measures the steps, with the reader that suits the format.
+2. `_merge_tensor_groups` keeps one rank of each tensor-parallel group.
 3. `_count_devices` and `_count_gradients` add the GPUs, the passes of a step and the model's size.
 4. `_detect_mechanism` recognises a pipeline, a parameter server or collectives from the transfers,
    and estimates the network.
@@ -16,68 +15,39 @@ import os
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from textwrap import shorten
 from typing import Any
 
 import numpy as np
 
 from spn.core.arrays import Floats
 from spn.core.files import StrPath
-from spn.core.formatting import count
-from spn.core.note import Note
 from spn.sgd.caveat import doubt_recording
 from spn.sgd.errors import make_job_error, make_steps_error
 from spn.sgd.job.layout import Layout, parse_degrees
 from spn.sgd.job.profile import Profile, Recording, select_typical
 from spn.sgd.job.steps import NS, POINT_TO_POINT, MeasuredStep, count_as_work, merge_gradients
-from spn.sgd.reading.chakra import read_graph_steps
-from spn.sgd.reading.checks import (
-    check_kernels,
-    check_one_model,
-    check_recording,
-    check_work,
-    lacks_backward,
-)
+from spn.sgd.reading.checks import check_one_model, check_recording, check_work
 from spn.sgd.reading.collectives import complete_scatters, detect_collectives
 from spn.sgd.reading.groups import (
     Groups,
+    ask_for_layout,
     find_subgroup_collectives,
     find_tensor_collectives,
     find_tensor_degree,
-    read_groups,
 )
-from spn.sgd.reading.horovod import read_horovod
-from spn.sgd.reading.measurement import measure_steps
-from spn.sgd.reading.pipelines import detect_pipeline, read_named_passes
+from spn.sgd.reading.pipelines import detect_pipeline
 from spn.sgd.reading.recording import (
     apply_recording,
     divide_among_devices,
     read_recording,
     relate_pauses_to_epochs,
-    select_steps,
 )
 from spn.sgd.reading.servers import detect_server
-from spn.sgd.reading.sources import Records, read_records
-from spn.sgd.reading.tables import (
-    check_level,
-    check_same_columns,
-    make_step,
-    read_logged_job,
-    report_warmup,
-)
-from spn.traces import steps as find_steps
-from spn.traces.fitting import durations
+from spn.sgd.reading.sources import UNUSED_LOG, Records, read_records
+from spn.sgd.reading.steps import read_steps
 from spn.traces.kernels import count_process_devices
-from spn.traces.records import (
-    GRAPH_RUN_FORMATS,
-    OVERLAPPING_MARKS,
-    WARMUP_STEP,
-    Collective,
-    Kind,
-    Trace,
-)
-from spn.traces.steps import MISSING_TRANSFERS, PERIODIC, Steps, members
-from spn.traces.table_steps import read_table_steps
+from spn.traces.records import HOROVOD, Collective, Trace
+from spn.traces.steps import Steps
 
 Files = StrPath | Sequence[StrPath]
 # Slices of a trained weight get no gradient of their own, and so seem to be frozen. Frozen bytes
@@ -174,8 +144,7 @@ def _analyse(
     job = apply_recording(_detect_job(trace, mark, warmup, size, stated, recording), trace)
     job = divide_among_devices(job)
     job = replace(job, recording=relate_pauses_to_epochs(job.recording, job.replicas))
-    warnings = (f"{path} is not used, since there is a profiler trace" for path in unused)
-    return job.with_notes(*map(doubt_recording, warnings))
+    return job.with_notes(*(doubt_recording(UNUSED_LOG.format(path)) for path in unused))
 
 
 def _detect_job(
@@ -187,17 +156,14 @@ def _detect_job(
     recording: Recording,
 ) -> Profile:
     """Analyse the records of one job, given the degrees of its layout that the user has `stated`."""
-    if any(problem.what == OVERLAPPING_MARKS for problem in trace.problems):
-        message = f"the steps in {trace.path} overlap, as if several ranks had been merged"
-        raise make_job_error(message, help="give one file for each rank")
-    check_same_columns(trace)
-    groups = read_groups(trace, stated)
-    job, groups = _read_steps(trace, groups, mark, warmup, has_times=bool(recording.facts))
-    job = replace(job, steps=select_steps(job.steps, recording), recording=recording)
-    if not job.steps:
-        help = "record at least three steps, and call profiler.step() after each"
-        help = f"lower the warm-up of {warmup} steps, or {help}" if warmup else help
-        raise make_steps_error(f"{trace.path} has no complete step", help=help)
+    found = read_steps(trace, recording, stated, mark, warmup)
+    job, groups = found.job, found.groups
+    if trace.origin.format == HOROVOD and groups.world is None:
+        raise ask_for_layout("the timeline does not record how many ranks took part", "data=8")
+    if found.has_timeline:
+        steps, groups = _merge_tensor_groups(job.steps, groups)
+        period = _measure_period(found.marks, steps) if found.marks else job.period
+        job = replace(job, steps=steps, period=period)
     warnings = list(job.notes)
     job = _count_gradients(_count_devices(job, trace, groups), trace)
     check_work(trace, job)
@@ -235,84 +201,6 @@ def _count_devices(job: Profile, trace: Trace, groups: Groups) -> Profile:
         process_devices=facts.get("process_devices", devices),
         process_replicas=facts.get("process_replicas", replicas),
     )
-
-
-def _read_steps(
-    trace: Trace, groups: Groups, mark: str | None, warmup: int | None, has_times: bool
-) -> tuple[Profile, Groups]:
-    """Return a profile with the steps alone, and what they reveal of the layout.
-
-    `has_times` says whether unprofiled steps were timed, so that the profiled ones may drift.
-    """
-    if trace.origin.format == "Horovod timeline":
-        return read_horovod(trace, groups, mark, warmup), groups
-    if trace.origin.format == "Chakra":
-        steps, groups = _merge_tensor_groups(read_graph_steps(trace), groups)
-        return Profile(steps=steps), groups
-    if steps := read_named_passes(trace, groups, warmup):
-        steps, groups = _merge_tensor_groups(steps, groups.with_defaults(tensor=1))
-        return Profile(steps=steps, period=float(np.mean([s.duration for s in steps]))), groups
-    if mark is None and (table := read_table_steps(trace, warmup)):
-        return read_logged_job(trace, table, groups, warmup)
-    if not (len(trace) or len(trace.mark_number)):
-        durations(trace)  # raises the error that lists the invalid records
-    complete = find_steps(trace, mark, warmup)
-    if not len(complete):
-        return Profile(steps=[]), groups
-    warnings = _check_marks(trace, complete, mark)
-    for problem in complete.problems:
-        # Other profilers routinely lose the transfers of their last step, which needs no warning.
-        if problem.what == MISSING_TRANSFERS and trace.origin.format in GRAPH_RUN_FORMATS:
-            message = (
-                f"left out {count(problem.count, 'step')} whose transfers were not all recorded"
-            )
-            warnings.append(doubt_recording(f"{message}, such as {problem.example}"))
-    if not has_times:
-        warnings = [*_check_drift(trace, complete, warmup), *warnings]
-    if not trace.timed().any():
-        skipped = sum(problem.count for problem in complete.problems if problem.what == WARMUP_STEP)
-        steps = [make_step(0, i, time * NS, 0.0) for i, time in enumerate(complete.step.tolist())]
-        warnings += map(doubt_recording, report_warmup(skipped, warmup))
-        return Profile(steps=steps, notes=tuple(warnings)), groups
-    steps, groups = _merge_tensor_groups(measure_steps(trace, complete, mark), groups)
-    period = _measure_period(complete, steps)
-    return Profile(steps=steps, period=period, notes=tuple(warnings)), groups
-
-
-def _check_drift(trace: Trace, complete: Steps, warmup: int | None) -> list[Note]:
-    """Warn if the local time of the first worker changes its level during the recording."""
-    of_first_worker = (complete.rank == complete.rank[0]) & (complete.part == complete.part[0])
-    earlier = np.unique(trace.mark_number[trace.mark_number < complete.number[0]])
-    numbers = np.append(np.arange(warmup) if warmup else earlier, complete.number[of_first_worker])
-    return check_level(complete.local[of_first_worker], numbers)
-
-
-def _check_marks(trace: Trace, complete: Steps, mark: str | None) -> list[Note]:
-    """Reject steps without their kernels or backward pass, and warn if they are guessed."""
-    backward = trace.matching("^autograd::engine")
-    step_of = members(trace, complete, mark)
-    check_kernels(trace, step_of, len(complete))
-    if backward.any() and step_of[backward].max() < 0:
-        message = f"no step of {trace.path} contains its backward pass"
-        help = "call profiler.step() after each step, or name its first operation with --mark"
-        raise make_steps_error(message, help=help)
-    warnings: list[Note] = []
-    # Without marks, steps are guessed from a repeating operation, which may be a layer instead.
-    # Optimizer calls for most repetitions confirm that they are steps (own_cluster).
-    has_updates = 2 * (trace.kind == Kind.UPDATE).sum() > len(complete)
-    if complete.marked_by.startswith(PERIODIC) and not has_updates:
-        if lacks_backward(trace):
-            message = f"{trace.path} has neither step marks nor a backward pass"
-            help = "record several whole steps, or name the first operation of a step with --mark"
-            raise make_steps_error(message, help=help)
-        warnings.append(
-            doubt_recording(
-                f"the trace has no step marks, so its {len(complete)} steps are guessed from "
-                f"{shorten(complete.marked_by, 120)}: check that they are not layers, and confirm with "
-                "--mark"
-            )
-        )
-    return warnings
 
 
 def _measure_period(marks: Steps, steps: Sequence[MeasuredStep]) -> float | None:
@@ -353,8 +241,6 @@ def _merge_tensor_groups(
     steps: list[MeasuredStep], groups: Groups
 ) -> tuple[list[MeasuredStep], Groups]:
     """Let one rank stand for each tensor-parallel group, whose collectives become part of its work."""
-    if not steps:
-        return steps, groups
     sample = select_typical(steps)[-1]
     if "tensor" not in groups.degrees:
         collectives = find_tensor_collectives(sample, groups)
@@ -376,9 +262,7 @@ def _merge_tensor_groups(
 
 def _count_gradients(job: Profile, trace: Trace) -> Profile:
     """Add the passes of a step, and the bytes of gradients and of frozen parameters."""
-    # The rank of a server computes no gradients, and is dropped.
-    training_workers = {step.worker for step in job.steps if step.has_gradients}
-    steps = [s for s in job.steps if s.worker in training_workers] or job.steps
+    steps = job.steps
     size = float(merge_gradients(step.gradient_sizes for step in steps).clip(0).sum())
     passes = len(select_typical(steps)[0].backward)
     settings: dict[str, float] = {"accumulation": passes}
@@ -386,7 +270,7 @@ def _count_gradients(job: Profile, trace: Trace) -> Profile:
         settings["microbatches"] = passes
     ratio = trace.about.get("frozen_ratio", 0.0)
     frozen = round(ratio * size) if ratio > MIN_FROZEN else 0
-    return replace(job, steps=steps, size=size or job.size, frozen=frozen, settings=settings)
+    return replace(job, size=size or job.size, frozen=frozen, settings=settings)
 
 
 def _detect_mechanism(job: Profile, trace: Trace, groups: Groups, size: float | None) -> Profile:

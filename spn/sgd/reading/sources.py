@@ -33,6 +33,7 @@ JobSource = StrPath | Trace | Profile
 JobSources = JobSource | Iterable[JobSource]
 
 PARSER_OPTIONS = (*TABLE_OPTIONS, "pattern", "censored")
+UNUSED_LOG = "{} is not used, since there is a profiler trace"
 
 
 @immutable(kw_only=True, eq=False)

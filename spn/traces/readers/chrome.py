@@ -26,6 +26,7 @@ from spn.traces.launches import MAX_MISSING_FRACTION, describe_collectives, laun
 from spn.traces.ranks import find_ranks
 from spn.traces.readers.pytorch import LAYER_OPERATORS, STORE_OPERATORS, Tensors, trim_closures
 from spn.traces.records import (
+    HOROVOD,
     INCOMPLETE,
     NEGATIVE_DURATION,
     OVERLAPPING_MARKS,
@@ -273,7 +274,7 @@ class Events:
         ) or STEP_MARK.match(name):
             self.signatures.add("Kineto")
         elif name.startswith(("NEGOTIATE_", "HOROVOD_")):
-            self.signatures.add("Horovod timeline")
+            self.signatures.add(HOROVOD)
         elif name.startswith("Comm.byteps") or (
             name[:5] in ("push-", "pull-") and name[5:].isdecimal()
         ):
@@ -297,7 +298,7 @@ class Events:
             problem("event without a time or duration", name)
         elif duration < 0:
             problem(NEGATIVE_DURATION, name)
-        elif name.isdecimal() and "Horovod timeline" in self.signatures:
+        elif name.isdecimal() and HOROVOD in self.signatures:
             self.signatures.add(f"rank {name}")  # the moment at which this rank was ready
         else:
             problem("duration of 0", name)
@@ -549,7 +550,7 @@ def _detect_profiler(events: Events, about: JsonObject) -> str:
         return TIMELINE
     if "Kineto" in events.signatures or "deviceProperties" in about or "distributedInfo" in about:
         return "Kineto"
-    profilers = ("TensorFlow timeline", "Horovod timeline", "BytePS timeline")
+    profilers = ("TensorFlow timeline", HOROVOD, "BytePS timeline")
     return next((name for name in profilers if name in events.signatures), "Chrome trace")
 
 

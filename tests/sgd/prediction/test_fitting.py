@@ -65,7 +65,7 @@ def test_a_run_within_a_node_says_nothing_about_the_network():
     [
         "4=500ms",
         ["4=64samples/s"],
-        "64,000 tokens/s on 4 GPUs",
+        "4=64,000 tokens/s",
         {4: "64k tokens/s"},
     ],
 )

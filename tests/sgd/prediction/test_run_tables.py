@@ -31,7 +31,7 @@ def write(tmp_path, text):
         "8=204.8 img/sec",
         "8=25.6samples/s/GPU",
         "8=204.8k tokens/s",
-        "204,800 tokens/s on 8 GPUs",
+        "8=204,800 tokens/s",
     ],
 )
 def test_runs_in_text(text):
@@ -55,7 +55,6 @@ def test_runs_in_text(text):
         "gpus,step_s,steps_per_s,steps,throughput\n8,1.25,0.8,100,7",
         "gpus,step_ms,median_step_ms\n8,1250,1000",
         "| GPUs | Speed |\n|--|--|\n| 8x A100 | 0.8 it/s |",
-        "GPUs,ResNet-50 FP32 (img/s),Ideal (img/s)\n8,204.8,256",
         "Nodes,GPUs per node,samples/s\n8,1,204.8",
         "GPUs,Global batch size,samples/s\n8,256,204.8",
         "gpus,time per step\n8,00:00:01.25",
@@ -136,7 +135,8 @@ def test_steps_per_second_are_a_sum_unless_workers_are_synchronous():
         ("nodes,step_s\n1,1.25", "no column for the number of workers"),
         ("nodes,gpus,step_s\n1,8,1.25\n2,8,1.3", "the same gpus for different nodes"),
         ("nodes,gpus,step_s\n1,2,1\n2,8,1.3", "-p per_node=4"),
-        ("gpus,FP32 (img/s),AMP (img/s)\n8,200,400", "contradicts itself"),
+        ("gpus,FP32 (img/s),AMP (img/s)\n8,200,400", "no column for the speed"),
+        ("gpus,samples/s,step_s\n8,400,1.25", "contradicts itself"),
         ("gpus,throughput (k tokens/s)\n8,204.8", "in thousands"),
         ("GPUs,1,2,4\nimages/s,160,305,582", "one row for each measurement"),
         ("replicas,gpus,step_s\n4,8,1.25", "different numbers"),
@@ -167,6 +167,9 @@ def write_pairs(tmp_path, title, labels, ratio):
         ("seq_len", "512 512 2048 2048", 1),
         ("precision", "16 16 32 32", 1),
         ("hidden", "768 1024 768 1024", 2),
+        ("Modell", "klein groß klein groß", 1.05),
+        ("name", "run-1 run-2 run-3 run-4", 1.3),
+        ("State", "fertig fertig abgebrochen fertig", 1),
     ],
 )
 def test_runs_of_several_jobs_are_refused(tmp_path, title, labels, ratio):
@@ -178,15 +181,12 @@ def test_runs_of_several_jobs_are_refused(tmp_path, title, labels, ratio):
     ("title", "labels", "ratio"),
     [
         ("model", "bert BERT bert bert", 1.3),
-        ("seed", "1 2 1 2", 1.3),
-        ("run", "a b a b", 1.3),
+        ("seed", "1 2 1 2", 1.05),
+        ("seed", "1 2 3 4", 1.3),
         ("date", "2026-03-01 2026-03-02 2026-03-01 2026-03-02", 1.3),
-        ("note", "fine slow fine slow", 1.3),
-        ("job", "job-11 job-12 job-13 job-14", 1.3),
+        ("job", "job-11 job-12 job-13 job-14", 1.05),
         ("efficiency", "0.98 0.75 0.8 0.6", 1.3),
         ("precision", "0.91 0.92 0.9 0.93", 1.05),
-        ("status", "finished finished running finished", 1.05),
-        ("user", "ann bob ann bob", 1.05),
     ],
 )
 def test_repetitions_are_averaged(tmp_path, title, labels, ratio):
@@ -194,6 +194,20 @@ def test_repetitions_are_averaged(tmp_path, title, labels, ratio):
     assert [run.value for run in runs] == pytest.approx([1 + 1 / ratio, 3.2 * (1 + 1 / ratio)])
 
 
-def test_failed_run_is_refused(tmp_path):
-    with pytest.raises(spn.DataError, match="status crashed in line 4"):
-        read(write_pairs(tmp_path, "State", "finished finished crashed finished", 1))
+@pytest.mark.parametrize("batch", [None, 32])
+@pytest.mark.parametrize(("total", "passes"), [(256, 1), (1024, 4)])
+def test_batch_columns_convert_samples_to_steps(tmp_path, batch, total, passes):
+    text = f"world_size,local_batch_size,global_batch_size,samples_per_sec\n8,32,{total},{total / 1.25}"
+    inputs = Inputs(given_terms=Terms(batch=batch))
+    mechanisms = [find_mechanism("all-reduce")]
+    (run,), warnings = read_runs(
+        write(tmp_path, text), mechanisms, ["batch", "accumulation"], inputs
+    )
+    assert (run.step_time, warnings) == (pytest.approx(1.25), [])
+    assert dict(run.params).get("accumulation", 1) == (passes if batch else 1)
+
+
+def test_fixed_global_batch_is_asked_about(tmp_path):
+    path = write(tmp_path, "gpus,global_batch_size,samples/s\n1,256,8000\n2,256,10400")
+    with pytest.raises(spn.DataError, match=r"-p batch=N\. To keep the global batch of 256"):
+        read_runs(path, [find_mechanism("all-reduce")], ["batch"])

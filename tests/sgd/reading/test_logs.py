@@ -5,7 +5,6 @@ import pytest
 
 import spn
 from spn.sgd.job.slow_steps import find_level_change
-from spn.traces.summary import summary
 from tests.sgd.inputs import read_values
 from tests.sgd.prediction.test_predict import inputs_of, predict
 
@@ -69,7 +68,6 @@ def test_slow_steps_that_recur_are_kept(tmp_path, is_table):
     trace = spn.read_trace(path)
     assert spn.read_profile(trace).step_time == pytest.approx(np.mean(times[1:]))
     assert "skipped 1 slow step" in str(spn.read_profile(trace).warnings)
-    assert summary(trace)["steps"]["count"] == 39
 
 
 def test_communication_is_not_counted_twice(tmp_path):
@@ -252,7 +250,6 @@ def test_nested_operations_are_not_added_up(tmp_path, name):
     with pytest.raises(spn.DataError, match="cannot be added up") as error:
         spn.read_profile(path)
     assert len(str(error.value)) < 600
-    assert "cannot be added up" in summary(spn.read_trace(path))["steps"]["why"]
 
 
 @pytest.mark.parametrize(

@@ -7,6 +7,8 @@ import numpy as np
 import pytest
 
 import spn
+from spn.sgd.reading.sources import read_records
+from spn.sgd.reading.summary import summarise
 from tests.sgd.synthetic import Rank, write_job
 
 QUICK = {"seed": 1, "explain": False, "n_jobs": 1}
@@ -105,6 +107,9 @@ def test_horovod_timeline(tmp_path):
     traced = prediction.job.to_dict()
     assert (traced["workers"], traced["steps"], traced["size"]) == (4, 19, 4e6)
     assert prediction["step_time"] == pytest.approx([0.007, 0.009, 0.01], rel=0.001)
+    shown = summarise(read_records([tmp_path], {}), {}, None, None)[0]["steps"]
+    assert (shown["count"], shown["bytes"]["mean"]) == (19, 4e6)
+    assert spn.traces.steps(spn.read_trace(tmp_path)).step.tolist() == [10_000_000] * 19
 
 
 def test_given_number_of_wrapped_units(tmp_path):

@@ -3,7 +3,7 @@
 A *run* is the measured speed of the job with some number of workers, to which a prediction is
 fitted. Each source is first converted to rows, such as ``{"workers": 8, "step_time": 0.5}``. Each
 row then becomes a `Run`: a plan, and its throughput in steps per second summed over the workers.
-With 32 samples per worker and step, ``8=500ms`` and ``512 samples/s on 8 GPUs`` both give 16.
+With 32 samples per worker and step, ``8=500ms`` and ``8=512samples/s`` both give 16.
 
 A run counts as made with the values of the request, unless its row has others. A recording shows
 its own settings, so its row states those that differ. The *modelled* recording is the one from
@@ -21,7 +21,7 @@ from typing import Any
 import numpy as np
 lazy from pandas import DataFrame
 
-from spn.core.errors import ModelError
+from spn.core.errors import ModelError, SpnError
 from spn.core.files import StrPath
 from spn.core.formatting import count, format_time
 from spn.core.immutable import immutable
@@ -52,6 +52,7 @@ from spn.sgd.prediction.request.run_speeds import (
 )
 from spn.sgd.prediction.request.run_tables import (
     DEVICE_BATCH,
+    GLOBAL_BATCH,
     MAX_REPETITION_RATIO,
     NODES,
     list_rows,
@@ -294,11 +295,13 @@ def _list_rows(
 
 def _derive_settings(rows: Sequence[tuple[str, Row]], inputs: Inputs) -> None:
     """Turn the batches and the nodes of a table into the settings in which its runs differ."""
-    batches = {row.get(DEVICE_BATCH) for _, row in rows}
     for where, row in rows:
-        batch = row.pop(DEVICE_BATCH, None)
-        if batch not in (None, inputs.terms.batch) and (inputs.terms.batch or len(batches) > 1):
-            row.setdefault("batch", batch)
+        _divide_global_batch(where, row, inputs)
+    if not inputs.terms.batch and len({row.get(DEVICE_BATCH) for _, row in rows} - {None}) > 1:
+        raise _ask_for_batch([row for _, row in rows])
+    for where, row in rows:
+        if inputs.terms.batch and row.get(DEVICE_BATCH) not in (None, inputs.terms.batch):
+            row.setdefault("batch", row[DEVICE_BATCH])
         workers = _read_workers(where, row)
         nodes = row.get(NODES, 0)
         if nodes and nodes != math.ceil(workers / inputs.per_node) and "per_node" not in row:
@@ -309,6 +312,35 @@ def _derive_settings(rows: Sequence[tuple[str, Row]], inputs: Inputs) -> None:
                     where, problem, f"give the size of a node as -p per_node={most}"
                 )
             row["per_node"] = math.ceil(workers / nodes)
+
+
+def _divide_global_batch(where: str, row: Row, inputs: Inputs) -> None:
+    """Add the batch of a pass, or the passes of a step, that the global batch of a row implies."""
+    if GLOBAL_BATCH not in row:
+        return
+    share = row[GLOBAL_BATCH] * inputs.tensor / _read_workers(where, row)
+    accumulates = inputs.terms.global_batch or inputs.get_count("accumulation") > 1
+    if "accumulation" in row:
+        row.setdefault(DEVICE_BATCH, share / _read_number(where, row, "accumulation"))
+    elif inputs.terms.batch and (accumulates or DEVICE_BATCH in row):
+        passes = share / row.setdefault(DEVICE_BATCH, inputs.terms.batch)
+        if passes % 1:
+            problem = f"has {share:g} samples per worker, which are no whole passes of {row[DEVICE_BATCH]:g}"
+            raise make_run_error(where, problem, "give its passes in a column accumulation")
+        if accumulates or passes > 1:
+            row["accumulation"] = int(passes)
+    else:  # The request knows no passes, so the step counts as one.
+        row[DEVICE_BATCH] = share / inputs.get_count("accumulation")
+
+
+def _ask_for_batch(rows: Sequence[Row]) -> SpnError:
+    """Return the question about the batch of the prediction, if the runs have different ones."""
+    help = "give the samples per worker to predict for as -p batch=N"
+    totals = {row.get(GLOBAL_BATCH) or row.get(DEVICE_BATCH, 0) * row["workers"] for row in rows}
+    if len(totals) == 1:
+        (total,) = totals
+        help += f". To keep the global batch of {total:g}, that is {total:g} divided by the workers"
+    return make_run_error("the measured runs", "differ in their samples per worker", help)
 
 
 def _describe_recording(job: Profile, inputs: Inputs) -> Row:
@@ -399,7 +431,7 @@ def _read_rate(where: str, row: Row, plan: TrainingPlan, inputs: Inputs) -> floa
             rates[column] = _read_number(where, row, column)
         elif (unit := name.removesuffix(PER_WORKER)) in SAMPLE_RATES:
             total = _read_number(where, row, column) * (1 if unit == name else plan.workers)
-            if per_step := _count_per_step(unit, plan, inputs):
+            if per_step := _count_per_step(unit, plan, inputs, row.get(DEVICE_BATCH)):
                 rates[column] = total / per_step
             else:
                 unknown = unit
@@ -446,8 +478,12 @@ def _count_steps_per_applied(plan: TrainingPlan, inputs: Inputs) -> float:
     return 1.0
 
 
-def _count_per_step(column: str, plan: TrainingPlan, inputs: Inputs) -> float:
-    """Return the samples or tokens of one worker's step, or 0 if they are unknown."""
+def _count_per_step(column: str, plan: TrainingPlan, inputs: Inputs, batch: float | None) -> float:
+    """Return the samples or tokens of one worker's step, or 0 if they are unknown.
+
+    The `batch` that a table states is used if the request has none.
+    """
+    inputs = inputs.with_terms(batch=inputs.terms.batch or batch)
     terms = inputs.terms
     if terms.batch is None:
         return 0.0

@@ -40,13 +40,6 @@ _SPEED_WORDS = re.compile(
     r"\b(throughput|speed|rate|value|perf|performance|total|global|overall|aggregate|average|avg|mean|"
     r"train|training|measured|in)\b"
 )
-_LABELLED_RATE = re.compile(
-    r"(?i)(?P<label>.*?)\W*\b(?P<rate>[a-z]+ ?(/|per) ?s(ec(ond)?)?\b.*?)[\])]?"
-)
-_QUALIFIER = re.compile(
-    r"(?i)ideal|linear|expect|predict|theor|target|peak|eval|val\b|test|infer|std|max|min\b|data|load|"
-    r"\b(k|m|thousands?|millions?|x?1000|per|each)\b|gpu|device|worker|node"
-)
 AMOUNT = re.compile(rf"(?P<number>{DIGITS})(?: ?(?P<suffix>[kKM])(?![a-z]))?\s*(?P<unit>.*)")
 SPEED_HELP = (
     "write 8=910ms or 8=1.1it/s, or the sum of all 8 workers: 8=35samples/s, 8=72000tokens/s"
@@ -79,15 +72,6 @@ def _name_rate(title: str) -> str:
                 return name
             return name + PER_WORKER if name in SAMPLE_RATES else _BAR
     return ""
-
-
-def remove_label(series: Series) -> Series:
-    """Leave only the rate in a heading such as "ResNet-50 (img/s)", unless the rest qualifies it."""
-    title = series.column.text
-    match = _LABELLED_RATE.fullmatch(title)
-    if match is None or _QUALIFIER.search(match["label"]) or not _name_rate(match["rate"]):
-        return series
-    return replace(series, column=replace(series.column, text=match["rate"]))
 
 
 def _is_rate(cell: str) -> bool:

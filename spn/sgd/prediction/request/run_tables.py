@@ -10,7 +10,6 @@ import re
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
-from itertools import filterfalse
 from pathlib import Path
 from typing import Any
 from unicodedata import normalize
@@ -30,7 +29,6 @@ from spn.sgd.prediction.request.run_speeds import (
     make_run_error,
     parse_speed,
     read_speeds,
-    remove_label,
     split_amounts,
 )
 from spn.traces.files import open_sources
@@ -43,26 +41,17 @@ from spn.traces.tables.notation import MISSING, NUMBER, Content, classify_column
 from spn.traces.tables.selection import load_columns
 from spn.traces.tables.sheet import Sheet
 
-# Columns that label a run or report another of its results, and so are not settings. They are ignored
-# without a warning. Examples are run_id, p99_ms and an unnamed index, but not gpus_per_host.
-_DESCRIPTIVE = re.compile(
-    r"(?i)(?!.*per[\W_])(.*[\W_])?(run|id|name|label|note|comment|description|date|timestamp|seed|trial|repeat"
-    r"|repetition|job|case|host|file|path|url|loss|std)s?|(mean|median|std|p\d\d|run)[\W_].*|"
-)
-# Rows that differ in such a column are of different jobs, even if they are equally fast.
-_JOB = re.compile(
-    r"(.+ )?(model|arch|architecture|workload|benchmark|dataset|precision)( name)?|"
+# With one row for each size, no arithmetic shows that rows which differ in such a column are of
+# different jobs, or that a run failed.
+_CONSTANT = re.compile(
+    r"(.+ )?(model|arch|architecture|workload|benchmark|dataset|precision|status|state)( name)?|"
     r"(gpu|accelerator)( type| name)?|seq(uence)? len(gth)?"
 )
-_FAILED = re.compile(r"(?i)crash(ed)?|fail(ed|ure)?|killed|error|oom|out[ _]of[ _]memory")
-# Unlike the other descriptive columns, these may name either a job or one of its repetitions.
-_TITLE = re.compile(r"(job|case|experiment|config)( name)?|name|label")
 MAX_REPETITION_RATIO = 1.15  # a judgement: repetitions of one job rarely differ by more
-# "8=0.9s" or "fsdp:8=72000tokens/s", and "72,000 tokens/s on 8 GPUs"
+# "8=0.9s" or "fsdp:8=72000tokens/s"
 _ASSIGNED = re.compile(r"(?:(?P<mechanism>[^=:]+):)?\s*(?P<workers>\d+)\s*[=:]\s*(?P<value>.+)")
-_SPOKEN = re.compile(r"(?P<value>.+) on (?P<workers>\d+)(?i: (?:gpu|worker|device|rank)s?)?")
 # This distinguishes such text from a file name.
-_LISTED = re.compile(r"\d\s*[=:]| on \d")
+_LISTED = re.compile(r"\d\s*[=:]|/s ")
 # A comma between digits, as in 72,000, does not separate runs.
 _SEPARATOR = re.compile(r"(?<=\D),|, | and ")
 _LAYOUT_HELP = (
@@ -77,7 +66,8 @@ _DEVICE_BATCH = re.compile(
 
 # These cells of a row become settings, depending on the request.
 NODES = "nodes:count"
-DEVICE_BATCH = "batch:derived"
+DEVICE_BATCH = "batch:device"
+GLOBAL_BATCH = "batch:global"
 
 
 def list_rows(
@@ -100,7 +90,7 @@ def _parse_runs(listed: str) -> Iterator[tuple[str, Row]]:
     """Yield the runs in a text. One without a unit has that of the run before it."""
     unit = ""
     for run in map(str.strip, _SEPARATOR.split(listed)):
-        if not (match := _ASSIGNED.fullmatch(run) or _SPOKEN.fullmatch(run)):
+        if not (match := _ASSIGNED.fullmatch(run)):
             raise make_run_error(f"the run {run!r}", "cannot be read", SPEED_HELP)
         row = {name: cell for name, cell in match.groupdict().items() if cell}
         number = re.sub(r"[^\d.]+$", "", row["value"])
@@ -165,9 +155,6 @@ def _convert_columns(
             speeds.append(series)
         else:
             unused.append(series)
-    if not speeds:
-        speeds = [s for s in map(remove_label, unused) if is_speed(s)]
-        unused = [s for s in unused if not is_speed(remove_label(s))]
     # A median or a running mean need not agree with the step time.
     speeds = [s for s in speeds if not parse_label(s.column.text).is_mean] or speeds[:1]
     units = next((s.texts for s in columns if s.column.text.lower() in ("unit", "units")), None)
@@ -176,81 +163,54 @@ def _convert_columns(
     measurements = [read_speeds(s, units, is_alone=len(speeds) == 1) for s in speeds]
     unused = [s for s in unused if not _add_batch(rows, s)]
     for series in unused:
-        _require_success(series)
         _require_one_job(series, rows, measurements[0])
     for series, cells in zip(speeds, measurements, strict=True):
         _add_cells(rows, series, cells)
-    titles = [s.column.text for s in unused]
-    warnings += _describe_unused([t for t in titles if t.lower() != "unit"], parameters)
+    warnings += _describe_unused([s for s in unused if s.texts is not units], parameters)
     return rows
 
 
-def _require_success(series: Series) -> None:
-    """Raise DataError (E0842) if a run has failed, since its speed may be that of its start or end."""
-    if split_words(series.column.text)[-1:] not in (["status"], ["state"]):
-        return
-    for line, status in zip(series.lines, series.texts, strict=True):
-        if _FAILED.fullmatch(status):
-            help = f"delete that row, or the column {series.column.text} if its speed is valid"
-            raise make_run_error(
-                series.sheet.path, f"has a run with the status {status} in line {line}", help
-            )
-
-
 def _require_one_job(series: Series, settings: list[Row], speeds: list[Row]) -> None:
-    """Raise DataError (E0842) if a column that is no setting shows that the rows are of several jobs."""
+    """Raise DataError (E0842) if a column that is no setting may tell different jobs apart."""
     labels = [
         "" if text in MISSING else normalize("NFKC", text).casefold() for text in series.texts
     ]
     names = {label: text for label, text in zip(labels, series.texts, strict=True) if label}
-    title = series.column.text
-    words = " ".join(split_words(title))
+    content = classify_column(series.texts)
     # A fraction is a result, such as the precision of a classifier.
-    if len(names) < 2 or all(re.fullmatch(r"[01]?[.,]\d+|[\d.,]+ ?%", name) for name in names):
+    is_result = all(re.fullmatch(r"[01]?[.,]\d+|[\d.,]+ ?%", name) for name in names)
+    if len(names) < 2 or is_result or content is Content.DATE:
         return
+    title = series.column.text
+    evidence = f"{title} is {list_first(list(names.values()), 3)}"
     # A row with its own computing time describes its job.
-    if _JOB.fullmatch(words) and not all("compute" in row for row in settings):
-        evidence = f"{title} is {list_first(list(names.values()), 3)}"
-    elif _may_name_jobs(series, words, [row["workers"] for row in settings]) and (
-        pair := _find_distinct(labels, settings, speeds)
-    ):
-        evidence = " and ".join(f"{series.texts[i]} (line {series.lines[i]})" for i in pair[:2])
-        evidence = f"with the same settings, {title} {evidence} differ {pair[2]:.3g}-fold in speed"
-    else:
+    is_mixed = _CONSTANT.fullmatch(" ".join(split_words(title))) and not all(
+        "compute" in row for row in settings
+    )
+    # Labels that never recur are IDs, and such numbers are results.
+    recurs = len(names) < sum(map(bool, labels))
+    ratios = list(_compare_labels(labels, settings, speeds))
+    if max(ratios, default=1) > MAX_REPETITION_RATIO and (recurs or content is Content.TEXT):
+        evidence += f", and runs with the same settings differ {max(ratios):.3g}-fold in speed"
+    elif not (is_mixed or (ratios and recurs and content is Content.TEXT)):
         return
     help = (
-        f"keep only the rows of the job to predict, or delete the column {title} if all rows "
-        "repeat one job"
+        f"keep only the valid runs of the job to predict, or delete the column {title} if all "
+        "rows are such runs"
     )
-    raise make_run_error(series.sheet.path, f"seems to have runs of several jobs: {evidence}", help)
+    raise make_run_error(series.sheet.path, f"may have runs of several jobs: {evidence}", help)
 
 
-def _may_name_jobs(series: Series, words: str, workers: list[float]) -> bool:
-    """Rule out a column that marks repetitions, holds IDs, or reports a further result."""
-    if _DESCRIPTIVE.fullmatch(series.column.text) and not _TITLE.fullmatch(words):
-        return False
-    content = classify_column(series.texts)
-    has_names = content is Content.TEXT and len({re.sub(r"\d", "", t) for t in series.texts}) > 1
-    # Labels that differ only in numbers, such as 7B and 13B, show by recurring at other sizes.
-    recurs = len(set(zip(series.texts, workers, strict=True))) >= 1.5 * len(set(series.texts))
-    return content is not Content.DATE and (has_names or recurs)
-
-
-def _find_distinct(
-    labels: list[str], settings: list[Row], speeds: list[Row]
-) -> tuple[int, int, float] | None:
-    """Return two rows with equal settings whose labels set their speeds apart, and by what factor."""
-    groups = defaultdict[object, dict[str, list[tuple[float, int]]]](dict)
-    for i, (label, row, speed) in enumerate(zip(labels, settings, speeds, strict=True)):
+def _compare_labels(labels: list[str], settings: list[Row], speeds: list[Row]) -> Iterator[float]:
+    """Yield the factor by which labels set the speeds apart, for each setting that has several."""
+    groups = defaultdict[object, dict[str, list[float]]](dict)
+    for label, row, speed in zip(labels, settings, speeds, strict=True):
         for unit, value in speed.items():
             if label and value > 0:
-                groups[unit, *row.items()].setdefault(label, []).append((value, i))
+                groups[unit, *row.items()].setdefault(label, []).append(value)
     for group in groups.values():
-        low, i = min(map(max, group.values()))
-        high, j = max(map(min, group.values()))
-        if high > MAX_REPETITION_RATIO * low:
-            return min(i, j), max(i, j), high / low
-    return None
+        if len(group) > 1:
+            yield max(map(min, group.values())) / min(map(max, group.values()))
 
 
 def _read_sizes(columns: list[Series]) -> tuple[list[Row], list[Column]]:
@@ -273,7 +233,7 @@ def _read_sizes(columns: list[Series]) -> tuple[list[Row], list[Column]]:
 
 
 def _add_batch(rows: list[Row], series: Series) -> bool:
-    """Add the samples per device and pass, if a column such as "Global batch size" shows them."""
+    """Add the samples of a pass or of a step, if a column such as "Global batch size" has them."""
     words = " ".join(split_words(series.column.text))
     if "batch" not in words or classify_column(series.texts) is not Content.NUMBER:
         return False
@@ -281,11 +241,11 @@ def _add_batch(rows: list[Row], series: Series) -> bool:
     shares = sizes / [row["workers"] * float(row.get("accumulation", 1)) for row in rows]
     # A batch that grows with the workers is that of all.
     grows = np.ptp(sizes) > 0 == np.ptp(shares)
-    if _GLOBAL_BATCH.fullmatch(words) or (grows and words == "batch size"):
-        sizes = shares
-    elif not _DEVICE_BATCH.fullmatch(words):
+    is_global = _GLOBAL_BATCH.fullmatch(words) or (grows and words == "batch size")
+    if not (is_global or _DEVICE_BATCH.fullmatch(words)):
         return False
-    _add_cells(rows, series, [{DEVICE_BATCH: size} if size > 0 else {} for size in sizes.tolist()])
+    name = GLOBAL_BATCH if is_global else DEVICE_BATCH
+    _add_cells(rows, series, [{name: size} if size > 0 else {} for size in sizes.tolist()])
     return True
 
 
@@ -351,10 +311,11 @@ def _add_cells(rows: list[Row], series: Series, additions: list[Row]) -> None:
             row[f"{name}:{series.column.text}" if name in row else name] = cell
 
 
-def _describe_unused(columns: list[str], parameters: Collection[str]) -> Iterator[str]:
+def _describe_unused(columns: list[Series], parameters: Collection[str]) -> Iterator[str]:
     """Warn about ignored columns that may be settings, such as bucket_mb for bucket."""
     others = []
-    for column in filterfalse(_DESCRIPTIVE.fullmatch, columns):
+    for series in columns:
+        column = series.column.text
         if (name := _match_parameter(column, parameters)) == "batch":
             yield (
                 f"column {column} of the measured runs is ignored: name it batch if it holds the "
@@ -365,11 +326,15 @@ def _describe_unused(columns: list[str], parameters: Collection[str]) -> Iterato
                 f"column {column} of the measured runs is ignored: if it holds the parameter "
                 f"{name}, name it {name}"
             )
-        else:
+        elif (
+            column
+            and len(set(series.texts)) > 1
+            and classify_column(series.texts) is Content.NUMBER
+        ):
             others.append(column)
     if others:
         yield (
-            "the measured runs have columns that are not parameters and are ignored: "
+            "the measured runs differ in columns that are not parameters and are ignored: "
             f"{', '.join(others)}"
         )
 

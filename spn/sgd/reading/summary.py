@@ -1,54 +1,65 @@
-"""JSON-compatible summaries of traces. Times are in seconds."""
+"""What ``spn trace`` shows of the files of a job, as JSON data. Times are in seconds."""
 
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import replace
 from typing import Any
 
 import numpy as np
 
-from spn.core.arrays import Flags, Ints
+from spn.core.arrays import Flags, Floats, Ints
 from spn.core.errors import DataError
+from spn.sgd.job.profile import Recording
+from spn.sgd.job.steps import MeasuredStep, count_bytes
+from spn.sgd.reading.read import analyse_records
+from spn.sgd.reading.recording import read_recording
+from spn.sgd.reading.sources import Records
+from spn.sgd.reading.steps import JobSteps, read_steps
 from spn.traces.collectives import collectives
 from spn.traces.intervals import union
-from spn.traces.records import NO_TIME, WARMUP_STEP, Kind, Trace
-from spn.traces.steps import PHASES, Steps, busy, steps, transferred_bytes
-from spn.traces.table_steps import TableSteps, format_sum, read_table_steps
+from spn.traces.records import NO_TIME, Kind, Problem, Trace
+from spn.traces.steps import Steps, busy, transferred_bytes
 from spn.traces.transfers import Phases, phases, receptions
 
 Section = dict[str, Any]  # the summary or a part of it, as in its JSON output
 
 NS = 1e9
+_NO_STEPS: Section = {
+    "count": 0,
+    "phases": [],
+    "device_period": None,
+    "bytes": None,
+    "left_out": [],
+    "warnings": [],
+}
 
 
-def summary(trace: Trace, mark: str | None = None) -> Section:
-    """Summarise the files, records, steps, collectives, links and problems of a trace.
+def summarise(
+    records: Records, stated: Mapping[str, int], mark: str | None, warmup: int | None
+) -> tuple[Section, Recording]:
+    """Return the files, records, steps, collectives, links and problems of a job, and its recording.
 
-    Parameters
-    ----------
-    trace : Trace
-        Profiler records.
-    mark : str, optional
-        Operation that starts each step.
-
-    Returns
-    -------
-    dict
-        Times are in seconds. If no steps are detected, ``["steps"]["why"]`` gives the reason.
-
-    Raises
-    ------
-    DataError
-        If ``mark`` is not a timed operation of the trace (E0804).
+    The steps are those of a prediction. If that would refuse them, ``["steps"]["why"]`` gives the
+    reason, and the records are still described.
     """
-    table = complete_steps = None
-    reason = ""
+    trace = records.trace
+    recording = read_recording(records.first_file)
     try:
-        if trace.is_table() and mark is None:
-            table = read_table_steps(trace)
-        if table is None:
-            complete_steps = steps(trace, mark)
+        found = read_steps(trace, recording, stated, mark, warmup)
     except DataError as error:
         if mark is not None:
             raise
-        reason = error.diagnostics[0].message
+        (refusal, *_) = error.diagnostics
+        steps = _NO_STEPS | {"why": refusal.message, "help": refusal.help}
+        return _describe(trace, steps, None), recording
+    if recording.facts and not trace.is_table():
+        recording = replace(recording, profiled_time=found.job.step_time)
+        with suppress(DataError):  # The recorder's own figures remain if the layout is in doubt.
+            recording = analyse_records(records, layout=stated, mark=mark, warmup=warmup).recording
+    return _describe(trace, _steps(found), found.marks), recording
+
+
+def _describe(trace: Trace, steps: Section, marks: Steps | None) -> Section:
     return {
         "format": trace.origin.format,
         "files": [
@@ -64,15 +75,11 @@ def summary(trace: Trace, mark: str | None = None) -> Section:
         "span": trace.span_ns() / NS,
         "durations": bool((trace.duration_ns > 0).any()),
         "kinds": _kinds(trace),
-        "steps": _steps(complete_steps)
-        if complete_steps is not None
-        else _row_steps(table, reason),
+        "steps": steps,
         "exposed": busy(trace).exposed() / NS,
         "collectives": _collectives(trace),
-        "links": _links(trace, complete_steps),
-        "problems": [
-            {"what": p.what, "count": p.count, "example": p.example} for p in trace.problems
-        ],
+        "links": _links(trace, marks),
+        "problems": [_problem(p) for p in trace.problems],
     }
 
 
@@ -122,57 +129,65 @@ def _busy_time(trace: Trace, among: Flags) -> int:
     return total
 
 
-def _row_steps(table: TableSteps | None, reason: str) -> Section:
-    """Summarise the rows of a table that a prediction reads as steps, or say why there are none."""
-    empty = {"count": 0, "phases": [], "device_period": None, "bytes": None, "left_out": []}
-    if table is None:
-        return empty | {"why": reason}
-    compute, update = np.hstack([(run.compute, run.update) for run in table.runs])
-    times = {"compute": compute, "update": update} if table.is_local else {"step": compute}
-    skipped = sum(run.skipped for run in table.runs)
-    return empty | {
-        "count": len(compute),
-        "marked_by": f"the rows of {format_sum(table.operations)}",
-        "on_device": False,
-        "numbers": [],
-        "phases": [_phase(name, values) for name, values in times.items() if values.any()],
-        "left_out": [{"what": WARMUP_STEP, "count": skipped, "example": ""}] if skipped else [],
-    }
+def _problem(problem: Problem) -> Section:
+    return {"what": problem.what, "count": problem.count, "example": problem.example}
 
 
-def _steps(complete_steps: Steps) -> Section:
-    size = complete_steps.bytes[complete_steps.bytes >= 0]
+def _steps(found: JobSteps) -> Section:
+    steps, marks = found.job.steps, found.marks
+    # Without a timeline, the size of the gradients stands for the transfers.
+    sizes = [
+        count_bytes(step.transfers) if found.has_timeline else found.job.size or 0 for step in steps
+    ]
+    numbers = [step.number for step in steps]
     return {
-        "count": len(complete_steps),
-        "marked_by": complete_steps.marked_by,
-        "on_device": complete_steps.on_device,
-        "numbers": [int(complete_steps.number.min()), int(complete_steps.number.max())]
-        if len(complete_steps)
-        else [],
-        "phases": [
-            _phase(name, complete_steps.phase(name))
-            for name in PHASES
-            if len(complete_steps) and complete_steps.phase(name).any()
-        ],
-        "device_period": _mean(complete_steps.device_periods()),
-        "bytes": {"mean": float(size.mean()), "least": int(size.min()), "most": int(size.max())}
-        if len(size)
+        "count": len(steps),
+        "marked_by": found.marked_by,
+        "on_device": steps[0].on_device,
+        "numbers": [min(numbers), max(numbers)] if marks else [],
+        "phases": [_phase(name, times) for name, times in _divide(found).items() if times.any()],
+        "device_period": _mean(marks.device_periods()) if marks and steps[0].marks == 1 else None,
+        "bytes": {"mean": float(np.mean(sizes)), "least": int(min(sizes)), "most": int(max(sizes))}
+        if any(sizes)
         else None,
-        "left_out": [
-            {"what": p.what, "count": p.count, "example": p.example}
-            for p in complete_steps.problems
-        ],
+        "left_out": [_problem(p) for p in marks.problems] if marks else [],
+        "warnings": list(found.job.warnings),
     }
 
 
-def _phase(name: str, values: Ints) -> Section:
-    mean = float(values.mean())
+def _divide(found: JobSteps) -> dict[str, Floats]:
+    """Return the seconds of each phase in each step."""
+    rows = [(s.duration, s.local, s.update, s.idle) for s in found.job.steps]
+    step, local, update, wait = np.transpose(rows)
+    if found.job.logged_workers or not (found.has_timeline or found.job.source):
+        # The rest of a logged step may be computation or communication.
+        return {"step": step, "exposed": step - local, "update": update, "wait": wait}
+    times = {
+        "step": step,
+        "compute": local - update - wait,
+        "communication": np.array([_time_transfers(s) for s in found.job.steps]),
+        "exposed": step - local,
+        "update": update,
+        "local": local,
+        "wait": wait,
+    }
+    return {name: np.round(values, 9).clip(0) for name, values in times.items()}
+
+
+def _time_transfers(step: MeasuredStep) -> float:
+    """Return the seconds in which at least one transfer of a step was active."""
+    start, end = np.reshape([(t.start, t.end) for t in step.transfers], (-1, 2)).T * NS
+    return union(start.round().astype(np.int64), end.round().astype(np.int64)).length() / NS
+
+
+def _phase(name: str, times: Floats) -> Section:
+    mean = float(times.mean())
     return {
         "name": name,
-        "mean": mean / NS,
-        "cv": float(values.std()) / mean,
-        "least": int(values.min()) / NS,
-        "most": int(values.max()) / NS,
+        "mean": mean,
+        "cv": float(times.std()) / mean,
+        "least": float(times.min()),
+        "most": float(times.max()),
     }
 
 
