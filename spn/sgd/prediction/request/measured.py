@@ -300,8 +300,9 @@ def _derive_settings(rows: Sequence[tuple[str, Row]], inputs: Inputs) -> None:
     if not inputs.terms.batch and len({row.get(DEVICE_BATCH) for _, row in rows} - {None}) > 1:
         raise _ask_for_batch([row for _, row in rows])
     for where, row in rows:
-        if inputs.terms.batch and row.get(DEVICE_BATCH) not in (None, inputs.terms.batch):
-            row.setdefault("batch", row[DEVICE_BATCH])
+        batch = row.get(DEVICE_BATCH)
+        if inputs.terms.batch and batch and batch != inputs.terms.batch:
+            row.setdefault("batch", batch if batch % 1 else int(batch))
         workers = _read_workers(where, row)
         nodes = row.get(NODES, 0)
         if nodes and nodes != math.ceil(workers / inputs.per_node) and "per_node" not in row:
