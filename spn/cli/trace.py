@@ -22,7 +22,7 @@ lazy from spn.sgd.reading.summary import summarise
 lazy from spn.traces.export import write_records
 lazy from spn.traces.fitting.inputs import require_durations
 lazy from spn.traces.readers.registry import sound
-lazy from spn.traces.records import HOROVOD, Problem
+lazy from spn.traces.records import HOROVOD, ROUTINE, Problem
 
 MAX_LISTED = 12  # nodes, ranks and links
 _PHASE_MEANINGS = {
@@ -75,13 +75,13 @@ class ShowTrace(TableCommand):
         if self.json:
             print_json(data)
             return Code.OK
-        for problem in (
-            *data["problems"],
-            *data["steps"]["left_out"],
-            # With one rank, every collective lacks its peers, which needs no note.
-            *(data["collectives"]["problems"] if self.verbose or len(data["ranks"]) > 1 else ()),
-        ):
-            print_note(str(Problem(**problem)))
+        problems = [*data["problems"], *data["steps"]["left_out"]]
+        # With one rank, every collective lacks its peers.
+        if self.verbose or len(data["ranks"]) > 1:
+            problems += data["collectives"]["problems"]
+        for problem in problems:
+            if self.verbose or trace.is_table() or problem["what"] not in ROUTINE:
+                print_note(str(Problem(**problem)))
         for warning in (*data["steps"]["warnings"], *map(UNUSED_LOG.format, records.unused)):
             print_note(warning)
         blocks = [*_overview(data), *_steps(data["steps"]), *_communication(data)]

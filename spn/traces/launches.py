@@ -5,7 +5,7 @@ from typing import Final
 import numpy as np
 
 from spn.core.arrays import Ints
-from spn.traces.records import INCOMPLETE, NO_TIME, Collective, Kind, Layer
+from spn.traces.records import EARLY_KERNEL, INCOMPLETE, NO_TIME, Collective, Kind, Layer
 from spn.traces.table import NO_DEPENDENCIES, Columns, Table, by_label
 
 # A trace is reported as incomplete if more of its events or launches are missing.
@@ -34,9 +34,7 @@ def launches_of(columns: Columns, layer: Ints, pairs: Ints, table: Table) -> tup
             before |= (columns.key[device] >= 0) & (columns.key[device] < pairs[:, 0].min())
             if len(early := device[before & ~matched]):
                 launched[early] = NO_TIME
-                table.problem(
-                    "kernel launched before the recording, left out of the steps", "", len(early)
-                )
+                table.problem(EARLY_KERNEL, "", len(early))
     calls = np.flatnonzero((layer == Layer.HOST) & (columns.key >= 0))
     if not len(device) or not len(calls):
         return launched, NO_DEPENDENCIES

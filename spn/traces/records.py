@@ -36,6 +36,9 @@ CHANGING_RATE = "the arrival rate changes over the day"
 QUIET_DAYS = "days that differ"
 ZERO_DURATION = "duration of 0"
 POOLED_GROUPS = "column whose groups differ but are pooled"
+NOT_NESTED = "overlap on one thread without nesting"
+EARLY_KERNEL = "kernel launched before the recording, left out of the steps"
+ROUTINE = (ZERO_DURATION, NOT_NESTED, EARLY_KERNEL)  # Profilers write these into sound traces.
 _SEVERE = (
     INCOMPLETE,
     OVERLAPPING_MARKS,

@@ -29,6 +29,7 @@ from spn.traces.records import (
     HOROVOD,
     INCOMPLETE,
     NEGATIVE_DURATION,
+    NOT_NESTED,
     OVERLAPPING_MARKS,
     JsonObject,
     Kind,
@@ -540,9 +541,7 @@ def _check_nesting(table: Table, columns: Columns, layer: Ints) -> None:
         columns.thread, nested, columns.start_ns, columns.duration_ns, NESTING_SLACK_NS
     )
     if crossing:
-        table.problem(
-            "overlap on one thread without nesting", "unions are used, never sums", crossing
-        )
+        table.problem(NOT_NESTED, "unions are used, never sums", crossing)
 
 
 def _detect_profiler(events: Events, about: JsonObject) -> str:
