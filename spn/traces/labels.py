@@ -22,6 +22,7 @@ UNITS = {  # nanoseconds
     )
     for name in names.split()
 }
+UNIT = rf"(?:{'|'.join(name for name in UNITS if name != 'h')})\b"  # after a number
 # In a log, these further words are more often something else than the unit of a timer.
 CELL_UNITS = UNITS | {
     name: scale * UNITS["min"]

@@ -4,11 +4,10 @@ import re
 from collections.abc import Iterator
 from functools import lru_cache
 
-from spn.traces.labels import SAMPLES, STEP, UNITS, Label, Role, parse_label
+from spn.traces.labels import SAMPLES, STEP, UNIT, Label, Role, parse_label
 
 MINUS = r"(?:(?<![\w-])[-\u2212])?"  # but not a hyphen or the end of a rule
 MULTIPLIER = r"(?:(?-i:[kKM])\b)?"
-UNIT = rf"(?:{'|'.join(name for name in UNITS if name != 'h')})\b"
 _VALUE = re.compile(
     rf"({MINUS}(?<![\w.])\d+(?:[.,:]\d+)*(?:e[+-]?\d+)?{MULTIPLIER})", re.IGNORECASE
 )

@@ -7,8 +7,8 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 from spn.traces.errors import make_meaning_error
-from spn.traces.labels import STEP, Label, Role
-from spn.traces.readers.log_fields import MINUS, MULTIPLIER, UNIT, find_timers
+from spn.traces.labels import STEP, UNIT, Label, Role
+from spn.traces.readers.log_fields import MINUS, MULTIPLIER, find_timers
 
 NUMBER: Final = (
     rf"{MINUS}(?<![\d.])(?<!\d,)(?:[1-9]\d{{0,2}}(?:,\d{{3}})+|\d+)(?:\.\d+)?(?:e[+-]?\d+)?"

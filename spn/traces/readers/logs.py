@@ -15,7 +15,6 @@ from spn.core.errors import DataError, SpnError, make_error
 from spn.traces.errors import make_content_error, make_meaning_error
 from spn.traces.files import Options, Source, decode_head
 from spn.traces.labels import UNITS, WORK_RATE
-from spn.traces.parts import PartLine, excludes_waiting, find_breakdown, read_parts
 from spn.traces.readers.log_bars import Groups, read_keras_epochs, select_training
 from spn.traces.readers.log_cuts import mend_lines
 from spn.traces.readers.log_facts import Facts
@@ -26,6 +25,7 @@ from spn.traces.readers.log_formats import (
     match_line,
     parse_number,
 )
+from spn.traces.readers.log_parts import PartLine, excludes_waiting, find_breakdown, read_parts
 from spn.traces.readers.log_series import PATTERN_HELP, Line, Series, choose_series
 from spn.traces.readers.log_sizes import describe_run, is_remark
 from spn.traces.readers.log_text import clean_lines
