@@ -216,11 +216,14 @@ class TraceCommand(Command):
     pattern: Annotated[
         str | None, option('Format of a log, such as "step {step} took {time}{unit}".', "REGEX")
     ] = None
+    format: Annotated[
+        Literal["log", "table"] | None, option("Kind of a text file (default: by its lines).")
+    ] = None
     json: Json = False
 
     def reader_options(self) -> dict[str, Any]:
         """Return the keywords for :func:`spn.read_trace`."""
-        return self.values("column", "unit", "pattern")
+        return self.values("column", "unit", "pattern", "format")
 
 
 @dataclass(kw_only=True)

@@ -32,8 +32,8 @@ from spn.traces.tables.sheet import TABLE_OPTIONS
 JobSource = StrPath | Trace | Profile
 JobSources = JobSource | Iterable[JobSource]
 
-PARSER_OPTIONS = (*TABLE_OPTIONS, "pattern", "censored")
 UNUSED_LOG = "{} is not used, since there is a profiler trace"
+PARSER_OPTIONS = (*TABLE_OPTIONS, "format", "pattern", "censored")
 
 
 @immutable(kw_only=True, eq=False)
@@ -127,7 +127,7 @@ def read_run(path: Path) -> Records | None:
         if not os.path.isfile(path):
             return None
         with suppress(DataError):
-            reader = find_reader(next(open_sources(path)).head)
+            reader = find_reader(next(open_sources(path)))
         if reader and reader.open_sheet:
             return None
     try:

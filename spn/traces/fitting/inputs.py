@@ -138,6 +138,10 @@ def _select_records(
         label = trace.about["matched"]
     source = label if trace.path == _FRAME else f"{label} in {Path(trace.origin.path).name}"
     problems += trace.warnings(ignore=ignored)
+    if any(part.about.get("is_averaged") for part in trace.parts):
+        problems.append(
+            "the logged times may be means of several steps, which vary less than single ones"
+        )
     rates = trace.about.get("hourly_rates", {})
     return Selection(
         values / 1e9, source, RESOLUTION, tuple(problems), censored, rates, trace, entries, values

@@ -169,7 +169,7 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
         Description of the data for reports.
     **reading : str
         How to read a file or DataFrame: ``column``, ``unit``, ``where``, ``counts``, ``dates``,
-        ``decimal``, ``sheet`` and ``pattern``, as for :func:`spn.read_trace`.
+        ``decimal``, ``sheet``, ``format`` and ``pattern``, as for :func:`spn.read_trace`.
 
     Returns
     -------
@@ -206,7 +206,7 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
     """
     check_keywords(
         reading,
-        {*inspect.signature(fit).parameters, *TABLE_OPTIONS, "pattern"} - {"reading"},
+        {*inspect.signature(fit).parameters, *TABLE_OPTIONS, "format", "pattern"} - {"reading"},
         "fit",
     )
     if isinstance(censored, str) or (isinstance(censored, int) and not censored):

@@ -68,10 +68,10 @@ def read_keras_epochs(groups: Groups) -> Groups:
     """
     result = dict(groups)
     for key, own in groups.items():
-        if key[0].name != "Keras" or not any("val_" in line.text for line in own):
+        if not key[0].times_epochs or not any("val_" in line.text for line in own):
             continue
         epochs = own if "val_" in own[-1].text else own[:-1]  # The last line may be cut off.
-        bars = [k for k in groups if k[0].name.endswith("progress") and k[1:] == key[1:]]
+        bars = [k for k in groups if k[0].precedes_epochs and k[1:] == key[1:]]
         progress = [line for k in bars for line in result.pop(k)]
         ends = np.searchsorted([x.position for x in progress], [x.position for x in epochs])
         lines = []

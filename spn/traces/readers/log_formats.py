@@ -35,6 +35,23 @@ def compile_pattern(pattern: str) -> re.Pattern[str]:
     return re.compile(pattern, re.IGNORECASE)
 
 
+class Timer(NamedTuple):
+    """A source of step times in a log, with the peculiarities of the program that prints it."""
+
+    name: str
+    label: Label = _STEP_TIME
+    order: int = 0  # A timer with a lower one is preferred.
+    is_known_format: bool = False
+    is_pattern: bool = False  # given by the user
+    may_be_total: bool = False  # since users edit the training loop
+    may_time_evaluation: bool = False  # in lines of the same format
+    is_cumulative_rate: bool = False  # of one worker, since the first step
+    prints_every_step: bool = False  # although without its number
+    keeps_last_state: bool = False  # of a bar, and no earlier one, in a file
+    times_epochs: bool = False  # in one line each, with all that lies between them
+    precedes_epochs: bool = False  # as the bar before such a line
+
+
 class LogFormat(NamedTuple):
     """The step lines of a framework. Times without a unit are seconds.
 
@@ -42,126 +59,119 @@ class LogFormat(NamedTuple):
     the time, its running ``mean``, and the ``length``, ``clock`` and ``eta`` of a progress bar.
     """
 
-    name: str
+    timer: Timer
     sample: str
     pattern: str
     keyword: str  # in lower case, in every such line; it spares most lines the search
-    label: Label = _STEP_TIME
 
 
 # In order of preference: a stated time comes before one that is derived from a rate.
 FORMATS: Final = (
     LogFormat(
-        "Megatron",
+        Timer("Megatron"),
         "iteration 100/ 100000 | consumed samples: 3200 | elapsed time per iteration (ms): 1308.8",
         r"elapsed.time.per.iteration.\(?{unit}\)?[:=] *{time}",
         "elapsed",
     ),
     LogFormat(
-        "nanoGPT",
+        Timer("nanoGPT", may_be_total=True),
         "iter 3: loss 10.8, time 469.40ms, mfu -100.00%",
         r"\biter {step}: loss \S+ time:? {time}{unit}, mfu",
         ", mfu",
     ),
     LogFormat(
-        "modded-nanogpt",
+        Timer("modded-nanogpt"),
         "step:3/40 train_time:894ms step_avg:298.00ms",
         r"\bstep:{step}/\d+ .*train_time:{total}{unit}",
         "train_time:",
     ),
     LogFormat(
-        "llama2.c",
+        Timer("llama2.c"),
         "3 | loss 9.1042 | lr 1.500000e-06 | 250.00ms | mfu 30.10%",
         r"(?<!\S){step} \| loss \S+ \| lr \S+ \| {time}{unit} \| mfu",
         "| mfu",
     ),
     LogFormat(
-        "tf_cnn_benchmarks",
+        Timer("tf_cnn_benchmarks", is_cumulative_rate=True),
         "10\timages/sec: 215.3 +/- 0.4 (jitter = 1.1)\t7.880",
         r"\b{step}\s+images/sec: {samples} \+/-",
         "+/-",
     ),
     LogFormat(
-        "DeepSpeed pipeline",
+        Timer("DeepSpeed pipeline"),
         "steps: 2 loss: 10.6521 iter time (s): 1.337 samples/sec: 23.934",
         r"\bsteps: {step} loss: \S+ iter time \({unit}\): {time}",
         "iter time",
     ),
     LogFormat(
-        "DeepSpeed timers",
+        Timer("DeepSpeed timers", prints_every_step=True),
         "[Rank 0] time (ms) | fwd: 288.00 | bwd: 624.00 | bwd_inner: 480.00 | step: 48.00",
         r"time \({unit}\).*\| (?:forward|fwd): {time} .*\| (?:backward|bwd): {backward} "
         r".*\| step: {update}",
         "| step: ",
     ),
     LogFormat(
-        "DeepSpeed",
+        Timer("DeepSpeed"),
         "epoch=0/micro_step=10/global_step=10, RunningAvgSamplesPerSec=110.8, CurrSamplesPerSec=111.3",
         r"(?:global_step=|\] \d+/){step},.* (?:Curr)?SamplesPerSec={samples}",
         "samplespersec=",
     ),
     LogFormat(
-        "torchvision",
+        Timer("torchvision", _SMOOTHED, may_time_evaluation=True),
         "Epoch: [0]  [ 100/3125]  eta: 0:20:14  lr: 0.1  loss: 4.1  time: 0.4160  data: 0.0110",
         _LAST_FRACTION + r"\].* eta: .*\btime: {time}",
         " eta: ",
-        _SMOOTHED,
     ),
     LogFormat(
-        "Detectron2",
+        Timer("Detectron2", _SMOOTHED),
         "eta: 0:01:51  iter: 19  total_loss: 1.589  time: 0.1136  data_time: 0.0048",
         r"\beta: .* iter: {step} .* time: {time} ",
         "eta: ",
-        _SMOOTHED,
     ),
     LogFormat(
-        "timm",
+        Timer("timm", may_time_evaluation=True),
         "Train: 0 [  50/1251 (  4%)]  Loss: 6.9 (6.9)  Time: 0.320s,  400.00/s  (0.470s,  272.34/s)",
         _LAST_FRACTION + r"[^]]*\].*?(?<!data )\bTime:? +{time}(?:{unit}, +\S+/s)? +\( *{mean}",
         "time",
     ),
     # Keras rounds a step to "1s", so the time of the whole bar is more precise.
     LogFormat(
-        "Keras",
+        Timer("Keras", _SMOOTHED, times_epochs=True),
         "100/100 [==============================] - 139s 1s/step - loss: 0.3012",
         r"\b(?P<length>[1-9]\d*)/(?P=length) [-\[━].*? (?P<epoch>\d+)s .*?{time}{unit}/step",
         "/step",
-        _SMOOTHED,
     ),
     LogFormat(
-        "Keras progress",
+        Timer("Keras progress", _SMOOTHED, precedes_epochs=True),
         " 50/100 ━━━━━━━━━━━━━━━━━━━━ 10s 201ms/step - loss: 0.3012",
         r"\b{step}/(?P<length>\d+) [-\[━].*?(?: (?P<eta>\d+(?::\d\d)*)s?)? {time}{unit}/step",
         "/step",
-        _SMOOTHED,
     ),
     LogFormat(
-        "Keras 2 progress",
+        Timer("Keras 2 progress", _SMOOTHED, precedes_epochs=True),
         " 50/100 [==============>...............] - ETA: 10s - loss: 0.3012",
         r"\b{step}/(?P<length>\d+) \[[=>.]+\] - ETA: (?P<eta>\d+(?::\d\d)*)",
         "] - eta: ",
-        _SMOOTHED,
     ),
     LogFormat(
-        "Rich",
+        Timer("Rich", _SMOOTHED, may_time_evaluation=True, keeps_last_state=True),
         "Epoch 0/9  ━━━━━━━━━━━━━━━━━━━━━━━━ 300/300 0:01:00 • 0:00:00 5.00it/s v_num: 0.000",
         r"\b{step}/(?P<length>\d+|--) +(?P<clock>\d+:\d\d:\d\d)(?: \S+)?(?: [\d:-]+)? +{rate}it/s",
         "it/s",
-        _SMOOTHED,
     ),
     LogFormat(
-        "tqdm",
+        Timer("tqdm", _SMOOTHED, may_time_evaluation=True),
         "  7%|▋         | 3/40 [00:06<01:14,  2.00s/it]",
         r"\b{step}(?:/(?P<length>\d+|\?)|it) \[(?P<clock>\d+(?::\d\d)+)(?:<[\d:?]+)?, *"
         rf"(?:{{time}}{{unit}}/{STEP}|{{rate}} ?{STEP}/s)",
         " [",
-        _SMOOTHED,
     ),
 )
 _PATTERNS: Final = [compile_pattern(known.pattern) for known in FORMATS]
-_ALSO_FOR_EVALUATION: Final = ("torchvision", "timm", "Rich", "tqdm")
+_TIMERS: Final = [f.timer._replace(order=i, is_known_format=True) for i, f in enumerate(FORMATS)]
 # A tqdm bar may show any activity, so it has no precedence over named numbers.
 _GENERIC_ORDER: Final = len(FORMATS) - 1
+TIMESTAMPS: Final = Timer("timestamps", order=_GENERIC_ORDER + 2)
 _COMPOUND_TIME: Final = re.compile(
     r"(?<![\w.,])(?:(\d+) ?h ?)?(\d+) ?m(?:in)? ?(\d+(?:\.\d+)?) ?s(?:ec(?:onds?)?)?\b|"
     r"(?<![\d:])(\d):(\d\d):(\d\d\.\d+)"  # a timedelta
@@ -184,18 +194,6 @@ _NOT_TRAINING: Final = compile_pattern(
     r"\b(?<!\w-)(?:eval|valid|val(?![a-z])|dev\b|test|predict|infer|sanity|(?:down)?loading|fetching|"
     r"sav(?:ed|ing)|dataloader|map\b|mllog|callback method)(?![a-z]*-\w)"
 )
-
-
-class Timer(NamedTuple):
-    """A source of step times in a log. One with a lower `order` is preferred."""
-
-    name: str
-    label: Label = _STEP_TIME
-    order: int = _GENERIC_ORDER
-    is_known_format: bool = False
-
-
-TIMESTAMPS: Final = Timer("timestamps", order=_GENERIC_ORDER + 2)
 
 
 def compile_user_pattern(pattern: str) -> re.Pattern[str]:
@@ -221,13 +219,12 @@ def match_line(raw: str, pattern: re.Pattern[str] | None) -> Iterator[tuple[Time
     if pattern:
         if match := pattern.search(text) or pattern.search(raw):
             name = "pattern" if _is_training(counter or match) else "pattern in evaluation"
-            yield Timer(name), numbered | _get_fields(match)
+            yield Timer(name, is_pattern=True, may_be_total=True), numbered | _get_fields(match)
         return
     lower = text.lower()
-    for order, known in enumerate(FORMATS):
-        if known.keyword in lower and (match := _PATTERNS[order].search(text)):
-            if known.name not in _ALSO_FOR_EVALUATION or _is_training(match):
-                timer = Timer(known.name, known.label, order, is_known_format=True)
+    for known, compiled, timer in zip(FORMATS, _PATTERNS, _TIMERS, strict=True):
+        if known.keyword in lower and (match := compiled.search(text)):
+            if not timer.may_time_evaluation or _is_training(match):
                 yield timer, numbered | _get_fields(match)
             return
     if counter and not _is_training(counter):
@@ -236,7 +233,7 @@ def match_line(raw: str, pattern: re.Pattern[str] | None) -> Iterator[tuple[Time
         if counter or (label.is_per_step and not _NOT_TRAINING.search(text)):
             order = _GENERIC_ORDER + 1 if label.role is Role.SAMPLE_RATE else _GENERIC_ORDER
             fields = {_FIELD_OF_ROLE[label.role]: value, "unit": unit}
-            yield Timer(name, label, order), numbered | fields
+            yield Timer(name, label, order, may_be_total=True), numbered | fields
     if named_counter and "loss" in lower:
         yield TIMESTAMPS, numbered
 

@@ -2,12 +2,14 @@
 
 import math
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
 from itertools import groupby
 from typing import NamedTuple
 
 import numpy as np
 
-from spn.core.arrays import Flags, Floats
+from spn.core.arrays import Flags, Floats, Ints
 from spn.core.errors import DataError, SpnError, make_error
 from spn.core.formatting import count, format_time
 from spn.traces.labels import UNITS
@@ -38,7 +40,9 @@ MAX_LISTED = 8
 _MEAN_ROUNDING = 1e-3  # seconds, to which timm and PyTorch's examples print a running mean
 _PER_DEVICE = "batch size that may be per device, read as global"
 _PAUSED = "time that includes an evaluation or a checkpoint, left out"
-_SMOOTHED = "smoothed step time, which understates the variance"
+_RISING = "time that keeps rising, read as a running total"
+_REPEATED = "several lines per step, of which the first is read"
+_TWO_COUNTERS = "line with two counters, of which the first is taken for the step"
 
 
 class Line(NamedTuple):
@@ -94,248 +98,286 @@ class OpenBatch(NamedTuple):
         )
 
 
+@dataclass(eq=False)
 class Series:
-    """The lines of one timer and rank.
+    """The lines of one timer and rank, as `read_series` has interpreted them.
 
     Attributes
     ----------
-    seconds : ndarray, shape (lines,)
-        The step time that each line implies, or NaN.
+    steps, seconds, paused : ndarray, shape (lines,)
+        The step number, the step time or NaN, and whether a pause was mentioned before the line.
     clock : ClockCheck
         What the log's clock says about the stated times.
     passes : int
         The counts of the line's counter in one step.
+    is_total, may_be_clock : bool
+        Whether the times were read as a running total, and whether they might be one or not.
+    is_averaged : bool
+        Whether the times may be means of several steps.
     problems : dict
         Warnings, each with an example.
-    question : str
-        What the user has to state before the times can be used, or "".
     """
 
-    def __init__(self, timer: Timer, lines: list[Line], facts: Facts) -> None:
-        self.timer = timer
-        self.first = lines[0]
-        self._may_be_clock = False
-        self.problems: dict[str, str] = {}
-        self.is_numbered = len({line.fields.get("step") for line in lines}) > 1
-        self.steps = np.arange(len(lines), dtype=float)
-        if self.is_numbered:
-            # Several ranks, or a redrawn progress bar, repeat a step.
-            distinct = [next(group) for _, group in groupby(lines, lambda line: line.step)]
-            if 2 * len(distinct) <= len(lines) and not timer.is_known_format:
-                self._report(
-                    "several lines per step, of which the first is read",
-                    "if these are passes of one step, set -p accumulation=N",
-                )
-            lines = distinct
-            self.steps = np.array([line.step for line in lines])
-        self.lines = lines
-        self.positions = np.array([line.position for line in lines])
-        self.gaps = np.diff(self.steps, prepend=math.nan)
-        self.gap = np.median(np.fmax(self.gaps, 1))
-        self.is_per_step = timer.label.is_per_step or (self.is_numbered and self.gap == 1)
-        self.paused = np.diff(np.searchsorted(facts.pauses, self.positions, "right"), prepend=0) > 0
-        self.is_total = False
-        clock, resolution = self._read_clock()
-        self._set_seconds(self._read_seconds(clock))
-        self.passes = 1
-        self.clock = self._check_clock(clock, resolution, facts.accumulation)
-        # DeepSpeed prints its timers in every step.
-        self.has_steps = self.is_numbered or timer.name == "DeepSpeed timers"
-        self.is_confirmed = self.clock.is_confirmed and self.is_numbered
-        self.is_overruled = self.clock.seconds is not None and self.has_steps
-        self.question = self._find_question()
-        if self.clock.is_confirmed:
-            self.problems.pop(_PER_DEVICE, None)
-        self._check_counters()
-        self._check_spacing()
+    timer: Timer
+    lines: list[Line]
+    is_numbered: bool
+    steps: Floats
+    paused: Flags
+    seconds: Floats
+    clock: ClockCheck = field(default_factory=ClockCheck)
+    passes: int = 1
+    is_total: bool = False
+    may_be_clock: bool = False
+    is_averaged: bool = False
+    problems: dict[str, str] = field(default_factory=dict)
 
     def __str__(self) -> str:
         return f"{self.timer.name!r} in line {self.first.position + 1}: {self.first.text[:120]}"
 
-    def _report(self, what: str, example: str = "") -> None:
-        self.problems[what] = example or self.first.text[:80]
+    @property
+    def first(self) -> Line:
+        """The first line."""
+        return self.lines[0]
 
-    def _set_seconds(self, seconds: Floats) -> None:
-        self.seconds = seconds
-        self.valid: Flags = (seconds > 0) & (seconds < MAX_TIME_NS / 1e9)
-        self.median = np.median(seconds[self.valid]) if self.valid.any() else math.nan
+    @cached_property
+    def positions(self) -> Ints:
+        """The position of each line in the log."""
+        return np.array([line.position for line in self.lines])
 
-    def _read_clock(self) -> tuple[Floats, float]:
-        """Return the timestamps, or the elapsed times of a bar or a running mean, and their tick."""
-        fields = self.first.fields
-        if "clock" in fields:
-            return np.array([parse_clock(line.fields["clock"]) for line in self.lines]), 1.0
-        if self.timer.name == "Keras":  # Its lines are whole epochs, with all that lies between.
-            return np.full(len(self.lines), math.nan), 1.0
-        clock = np.array([read_timestamp(line.text) for line in self.lines])
-        if "mean" in fields and np.isnan(clock).all():
-            means = np.array([parse_number(line.fields["mean"]) for line in self.lines])
-            return means * (self.steps + 1), _MEAN_ROUNDING * (self.steps.max() + 1)
-        return clock, find_resolution(clock)
+    @cached_property
+    def gaps(self) -> Floats:
+        """The steps since the previous line."""
+        return np.diff(self.steps, prepend=math.nan)
 
-    def _check_clock(self, clock: Floats, resolution: float, accumulation: int) -> ClockCheck:
-        check = compare_with_clock(self.seconds, self.gaps, clock, self.paused, resolution)
-        # ESPnet and older versions of DeepSpeed count passes, but time whole steps.
-        ratio = check.stated / check.elapsed
-        if accumulation not in (1, self.gap) and abs(ratio / accumulation - 1) < CLOCK_TOLERANCE:
-            self.passes = accumulation
-            return ClockCheck(is_confirmed=True)
-        return check
+    @cached_property
+    def gap(self) -> float:
+        """The usual number of steps between two lines."""
+        return float(np.median(np.fmax(self.gaps, 1)))
 
-    def settle_clock(self, is_named: bool) -> None:
-        """Replace times that the clock contradicts. A timer that the user has named stands."""
-        if self.clock.seconds is None:
-            return
-        if is_named or not self.is_overruled:
-            self._report(CONTRADICTED, str(self.clock))
-            return
-        self._set_seconds(self.clock.seconds)
-        self.paused = np.isnan(self.seconds)
-        self.problems.pop(_PER_DEVICE, None)
-        self._report(CLOCK_WINS, str(self.clock))
+    @property
+    def valid(self) -> Flags:
+        """Whether each line gives a step time."""
+        return (self.seconds > 0) & (self.seconds < MAX_TIME_NS / 1e9)
+
+    @property
+    def median(self) -> float:
+        """The median step time, or NaN."""
+        return float(np.median(self.seconds[self.valid])) if self.valid.any() else math.nan
+
+    @property
+    def is_confirmed(self) -> bool:
+        """Whether the clock shows that the times are those of whole steps."""
+        return self.clock.is_confirmed and self.is_numbered
+
+    @property
+    def is_overruled(self) -> bool:
+        """Whether the clock contradicts the times, and gives better ones."""
+        return self.clock.seconds is not None and (self.is_numbered or self.timer.prints_every_step)
+
+    @property
+    def may_time_passes(self) -> bool:
+        """Whether the lines show that they may each time only one pass of a step."""
+        return _REPEATED in self.problems or _TWO_COUNTERS in self.problems
 
     def find_open_batch(self) -> OpenBatch | None:
         """Return the batch size on which the times rest, if it may be that of one worker."""
-        if _PER_DEVICE not in self.problems:
-            return None
-        return OpenBatch(self.first.batch, float(self.median))
-
-    def _check_spacing(self) -> None:
-        if self.timer.label.is_mean:
-            self._report(_SMOOTHED)
-        elif not (self.is_numbered or self.timer.is_known_format or self.clock.is_confirmed):
-            self._report("lines without step numbers, each read as one step")
-        elif (self.gaps > 1).any():
-            self._report(
-                "step time logged only every few steps",
-                f"lines are up to {np.nanmax(self.gaps):g} steps apart, and means vary less than "
-                "single steps",
-            )
-
-    def _check_counters(self) -> None:
-        """Report lines that count both passes and optimizer steps, as those of LitGPT do."""
-        earlier, later = (STEP_NUMBER.findall(line.text) for line in (self.first, self.lines[-1]))
-        rises = {parse_number(b) - parse_number(a) for a, b in zip(earlier, later, strict=False)}
-        if rises and 0 < 1.5 * min(rises) < max(rises) and not self.timer.is_known_format:
-            self._report(
-                "line with two counters, of which the first is taken for the step",
-                f"if it counts passes, set -p accumulation={max(rises) / min(rises):.0f}",
-            )
-
-    def _read_seconds(self, clock: Floats) -> Floats:
-        fields = self.first.fields
-        values = np.array([line.read_seconds() for line in self.lines])
-        if np.isnan(values).all():
-            return self._time_by_clock(clock) if self.is_numbered else values
-        # The rate of tf_cnn_benchmarks is that of one worker, like its batch size.
-        is_open = not self.first.batch_is_global and self.timer.name != "tf_cnn_benchmarks"
-        if "samples" in fields and is_open:
-            self._report(_PER_DEVICE, f"{self.first.batch:g}")
-        if "clock" in fields:  # A bar's rate includes an evaluation that has just ended.
-            return self._drop_pauses(values)
-        return self._drop_stated_pauses(self._convert_to_steps(values))
-
-    def _convert_to_steps(self, values: Floats) -> Floats:
-        """Return the time of one step, where the lines state sums of several."""
-        fields = self.first.fields
-        # Users edit the training loop of nanoGPT, unlike that of a framework.
-        may_be_total = not self.timer.is_known_format or self.timer.name == "nanoGPT"
-        if "interval" in fields:
-            return values / np.where(self.gaps > 0, self.gaps, math.nan)
-        if "time" in fields and may_be_total and may_be_either(values, self.steps):
-            if self.timer.label.is_per_step and not self.timer.is_known_format:
-                return values  # A name such as step_time, or the user's pattern, settles it.
-            self._may_be_clock = not self.timer.is_known_format or is_running_total(list(values))
-        if self.timer.name == "tf_cnn_benchmarks":  # The rate is the mean since the first step.
-            values *= self.steps
-        elif "time" in fields and may_be_total and is_running_total(list(values)):
-            self._report("time that keeps rising, read as a running total")
-            self.is_per_step = self.is_numbered
-        elif "total" not in fields:
-            return values
-        self.is_total = True
-        return differentiate_total(values, self.steps)
-
-    def _time_by_clock(self, clock: Floats) -> Floats:
-        seconds = self._drop_pauses(differentiate_total(clock, self.steps))
-        known = seconds >= 0
-        if not known.any() or (clock % 1).any() or np.median(seconds[known]) * self.gap >= MIN_SPAN:
-            return seconds
-        self._report("timestamps in whole seconds, so all steps are given their mean")
-        rows = np.flatnonzero(known & (np.ptp(clock) >= MIN_SPAN))
-        # The warm-up keeps its times, so that it can still be recognised.
-        steady = rows[count_warmup((1e9 * seconds[rows]).astype(np.int64)) :]
-        times = np.full(len(seconds), math.nan)
-        times[rows] = seconds[rows]
-        times[steady] = seconds[steady].mean() if len(steady) else math.nan
-        return times
-
-    def _drop_pauses(self, seconds: Floats) -> Floats:
-        """Leave out the times that are prolonged by a pause that the log mentions."""
-        others = seconds[~self.paused & (seconds > 0)]
-        if not len(others):
-            return seconds
-        return np.where(self.paused & (seconds > np.quantile(others, 0.9)), math.nan, seconds)
-
-    def _drop_stated_pauses(self, seconds: Floats) -> Floats:
-        """Leave out and report the times that are far longer than usual after a mentioned pause.
-
-        Unlike a clock, a timer may exclude the pause, so a time that is merely long stays.
-        """
-        others = seconds[~self.paused & (seconds > 0)]
-        if len(others) < 2:  # The first line may be the only one that follows no such message.
-            return seconds
-        # The upper decile allows for slow steps that recur without a pause.
-        usual, slow = np.quantile(others, [0.5, 0.9], method="lower")
-        ratio = MIN_SLOWDOWN if len(others) >= 10 else WARMUP_RATIO  # Fewer show no decile.
-        is_pause = self.paused & (seconds > max(ratio * slow, slow + 3 * (slow - usual)))
-        is_pause[0] = False  # The settings above it mention evaluations, and it counts as warm-up.
-        if is_pause.any():
-            lines = count(int(is_pause.sum()), "line")
-            typical = format_time(float(np.median(seconds[is_pause])))
-            self._report(_PAUSED, f"{typical} in {lines}, and {format_time(usual)} in the others")
-        return np.where(is_pause, math.nan, seconds)
-
-    def _find_question(self) -> str:
-        if "validated" in self.first.fields:
-            return (
-                "each epoch's time includes its validation: give a log with the progress bar or without "
-                'validation, or, if the validation is short, --pattern "{time}{unit}/step"'
-            )
-        if self._may_be_clock and not self.is_confirmed:
-            return (
-                "the time keeps rising: give a --pattern with {total} if it is a running clock, or "
-                "with {time} if the steps get slower"
-            )
-        if self.is_confirmed or self.timer.is_known_format:
-            return ""
-        if self.clock.seconds is not None and not self.has_steps and self.timer.name != "pattern":
-            return (
-                f"the logged figures imply {self.clock.stated:.4g} s per step, but the lines are "
-                f"{self.clock.elapsed:.4g} s apart, and the steps between them are unknown: give "
-                "a --pattern with {step} to use the timestamps, or one with {time} or {rate} to "
-                "use the logged value"
-            )
-        if not self.is_per_step:
-            return (
-                "give a --pattern with {step} and {time} if that is the time of one step, or with "
-                "{step} and {interval} if it is that of all steps since the previous line"
-            )
-        if self.first.fields.keys() & DURATIONS and not self.first.fields["unit"]:
-            return "give its unit, as in --unit s or --unit ms"
-        return ""
+        return OpenBatch(self.first.batch, self.median) if _PER_DEVICE in self.problems else None
 
     def count_steps(self) -> float:
         """Return the number of steps that the lines cover."""
-        if "epoch" in self.first.fields:
+        if self.timer.times_epochs:
             return len(self.lines) * float(self.first.fields["length"])
-        if self.timer.name == "Rich" and not self.is_numbered:  # A file gets only its last state.
+        if self.timer.keeps_last_state and not self.is_numbered:
             return self.first.step
         return float(np.fmax(self.gaps, 1).sum())
 
     def agrees(self, other: Series) -> bool:
         """Return whether two series have about the same step time."""
         return math.isclose(self.median, other.median, rel_tol=TIMER_TOLERANCE)
+
+
+def read_series(timer: Timer, lines: list[Line], facts: Facts) -> Series:
+    """Derive the step times from the lines of one timer and rank, and compare them with the clock."""
+    series = _list_steps(timer, lines, facts.pauses)
+    clock, resolution = _read_clock(series)
+    if np.isnan(series.seconds).all():
+        series.seconds = _time_by_clock(series, clock) if series.is_numbered else series.seconds
+    elif "clock" in series.first.fields:  # A bar's rate includes an evaluation that has just ended.
+        series.seconds = _drop_pauses(series.seconds, series.paused)
+    else:
+        _divide_sums(series)
+        _drop_stated_pauses(series)
+    _check_clock(series, clock, resolution, facts.accumulation)
+    _check_batch(series)
+    _check_counters(series)
+    return series
+
+
+def _list_steps(timer: Timer, lines: list[Line], pauses: Sequence[int]) -> Series:
+    """Return one line for each step, since several ranks or a redrawn progress bar repeat it."""
+    is_numbered = len({line.fields.get("step") for line in lines}) > 1
+    distinct = [next(g) for _, g in groupby(lines, lambda x: x.step)] if is_numbered else lines
+    steps = np.array([x.step for x in distinct] if is_numbered else range(len(lines)), dtype=float)
+    earlier_pauses = np.searchsorted(pauses, [line.position for line in distinct], "right")
+    seconds = np.array([line.read_seconds() for line in distinct])
+    paused = np.diff(earlier_pauses, prepend=0) > 0
+    series = Series(timer, distinct, is_numbered, steps, paused, seconds)
+    series.is_averaged = timer.label.is_mean or series.gap > 1
+    if 2 * len(distinct) <= len(lines) and not timer.is_known_format:
+        series.problems[_REPEATED] = "if these are passes of one step, set -p accumulation=N"
+    return series
+
+
+def _read_clock(series: Series) -> tuple[Floats, float]:
+    """Return the timestamps, or the elapsed times of a bar or a running mean, and their tick."""
+    lines = series.lines
+    if "clock" in series.first.fields:
+        return np.array([parse_clock(line.fields["clock"]) for line in lines]), 1.0
+    if series.timer.times_epochs:
+        return np.full(len(lines), math.nan), 1.0
+    clock = np.array([read_timestamp(line.text) for line in lines])
+    if "mean" in series.first.fields and np.isnan(clock).all():
+        means = np.array([parse_number(line.fields["mean"]) for line in lines])
+        return means * (series.steps + 1), _MEAN_ROUNDING * (series.steps.max() + 1)
+    return clock, find_resolution(clock)
+
+
+def _time_by_clock(series: Series, clock: Floats) -> Floats:
+    """Return the step times that the timestamps give. Too coarse ones give only their mean."""
+    seconds = _drop_pauses(differentiate_total(clock, series.steps), series.paused)
+    known = seconds >= 0
+    if not known.any() or (clock % 1).any() or np.median(seconds[known]) * series.gap >= MIN_SPAN:
+        return seconds
+    series.is_averaged = True
+    rows = np.flatnonzero(known & (np.ptp(clock) >= MIN_SPAN))
+    # The warm-up keeps its times, so that it can still be recognised.
+    steady = rows[count_warmup((1e9 * seconds[rows]).astype(np.int64)) :]
+    times = np.full(len(seconds), math.nan)
+    times[rows] = seconds[rows]
+    times[steady] = seconds[steady].mean() if len(steady) else math.nan
+    return times
+
+
+def _divide_sums(series: Series) -> None:
+    """Find the time of one step, where the lines state sums of several."""
+    timer, fields, values = series.timer, series.first.fields, series.seconds
+    if "interval" in fields:
+        series.seconds = values / np.where(series.gaps > 0, series.gaps, math.nan)
+        return
+    may_be_total = "time" in fields and timer.may_be_total
+    rises = may_be_total and is_running_total(list(values))
+    if may_be_total and may_be_either(values, series.steps):
+        if timer.label.is_per_step and not timer.is_known_format:
+            return  # A name such as step_time, or the user's pattern, settles it.
+        series.may_be_clock = rises or not timer.is_known_format
+    if rises:
+        series.problems[_RISING] = series.first.text[:80]
+    series.is_total = rises or timer.is_cumulative_rate or "total" in fields
+    if series.is_total:
+        totals = values * series.steps if timer.is_cumulative_rate else values
+        series.seconds = differentiate_total(totals, series.steps)
+
+
+def _drop_pauses(seconds: Floats, paused: Flags) -> Floats:
+    """Leave out the times that are prolonged by a pause that the log mentions."""
+    others = seconds[~paused & (seconds > 0)]
+    if not len(others):
+        return seconds
+    return np.where(paused & (seconds > np.quantile(others, 0.9)), math.nan, seconds)
+
+
+def _drop_stated_pauses(series: Series) -> None:
+    """Leave out and report the times that are far longer than usual after a mentioned pause.
+
+    Unlike a clock, a timer may exclude the pause, so a time that is merely long stays.
+    """
+    seconds = series.seconds
+    others = seconds[~series.paused & (seconds > 0)]
+    if len(others) < 2:  # The first line may be the only one that follows no such message.
+        return
+    # The upper decile allows for slow steps that recur without a pause.
+    usual, slow = np.quantile(others, [0.5, 0.9], method="lower")
+    ratio = MIN_SLOWDOWN if len(others) >= 10 else WARMUP_RATIO  # Fewer show no decile.
+    is_pause = series.paused & (seconds > max(ratio * slow, slow + 3 * (slow - usual)))
+    is_pause[0] = False  # The settings above it mention evaluations, and it counts as warm-up.
+    if is_pause.any():
+        lines = count(int(is_pause.sum()), "line")
+        typical = format_time(float(np.median(seconds[is_pause])))
+        series.problems[_PAUSED] = f"{typical} in {lines}, and {format_time(usual)} in the others"
+        series.seconds = np.where(is_pause, math.nan, seconds)
+
+
+def _check_clock(series: Series, clock: Floats, resolution: float, accumulation: int) -> None:
+    check = compare_with_clock(series.seconds, series.gaps, clock, series.paused, resolution)
+    # ESPnet and older versions of DeepSpeed count passes, but time whole steps.
+    ratio = check.stated / check.elapsed
+    if accumulation not in (1, series.gap) and abs(ratio / accumulation - 1) < CLOCK_TOLERANCE:
+        series.passes = accumulation
+        check = ClockCheck(is_confirmed=True)
+    series.clock = check
+
+
+def _check_batch(series: Series) -> None:
+    """Report times that rest on a batch of unknown scope, unless the clock confirms them."""
+    first = series.first
+    is_known = first.batch_is_global or series.timer.is_cumulative_rate or series.clock.is_confirmed
+    if "samples" in first.fields and first.batch > 0 and not is_known:
+        series.problems[_PER_DEVICE] = f"{first.batch:g}"
+
+
+def _check_counters(series: Series) -> None:
+    """Report lines that count both passes and optimizer steps, as those of LitGPT do."""
+    earlier, later = (STEP_NUMBER.findall(line.text) for line in (series.first, series.lines[-1]))
+    rises = {parse_number(b) - parse_number(a) for a, b in zip(earlier, later, strict=False)}
+    if rises and 0 < 1.5 * min(rises) < max(rises) and not series.timer.is_known_format:
+        passes = max(rises) / min(rises)
+        series.problems[_TWO_COUNTERS] = f"if it counts passes, set -p accumulation={passes:.0f}"
+
+
+def find_question(series: Series) -> str:
+    """Return what the user has to state before the times can be used, or ""."""
+    timer, fields, clock = series.timer, series.first.fields, series.clock
+    if "validated" in fields:
+        return (
+            "each epoch's time includes its validation: give a log with the progress bar or without "
+            'validation, or, if the validation is short, --pattern "{time}{unit}/step"'
+        )
+    if series.may_be_clock and not series.is_confirmed:
+        return (
+            "the time keeps rising: give a --pattern with {total} if it is a running clock, or "
+            "with {time} if the steps get slower"
+        )
+    if series.is_confirmed or timer.is_known_format:
+        return ""
+    if clock.seconds is not None and not (series.is_overruled or timer.is_pattern):
+        return (
+            f"the logged figures imply {clock.stated:.4g} s per step, but the lines are "
+            f"{clock.elapsed:.4g} s apart, and the steps between them are unknown: give "
+            "a --pattern with {step} to use the timestamps, or one with {time} or {rate} to "
+            "use the logged value"
+        )
+    rises = _RISING in series.problems
+    is_counted = series.is_numbered and (rises or series.gap == 1)
+    if not (is_counted or (timer.label.is_per_step and not rises)):
+        return (
+            "give a --pattern with {step} and {time} if that is the time of one step, or with "
+            "{step} and {interval} if it is that of all steps since the previous line"
+        )
+    if fields.keys() & DURATIONS and not fields["unit"]:
+        return "give its unit, as in --unit s or --unit ms"
+    return ""
+
+
+def _settle_clock(series: Series, is_named: bool) -> None:
+    """Replace times that the clock contradicts. A timer that the user has named stands."""
+    if series.clock.seconds is None:
+        return
+    if is_named or not series.is_overruled:
+        series.problems[CONTRADICTED] = str(series.clock)
+        return
+    series.seconds = series.clock.seconds
+    series.problems.pop(_PER_DEVICE, None)
+    series.problems[CLOCK_WINS] = str(series.clock)
 
 
 def choose_series(candidates: Sequence[Series], path: str, name: str | None) -> Series:
@@ -347,16 +389,16 @@ def choose_series(candidates: Sequence[Series], path: str, name: str | None) -> 
     by_duration = sorted(candidates, key=lambda s: s.median * s.count_steps())
     readings = list({s.timer: s for s in by_duration}.values())
     best = [s for s in readings if s.timer.name == name] if name else _select_plausible(readings)
-    is_named = bool(name) or any(s.timer.name.startswith("pattern") for s in best)
+    is_named = bool(name) or any(s.timer.is_pattern for s in best)
     if best and not is_named and all(s.is_overruled for s in best):
         # The clock answers every question, so the timers need not agree.
         chosen = min(best, key=lambda s: abs(math.log(s.clock.stated / s.clock.elapsed)))
     elif best and all(s.agrees(best[0]) for s in best):
         # Of timers that agree, a later one is usually a running average.
         chosen = min(best, key=lambda s: (s.timer.label.is_mean, candidates.index(s)))
-        if chosen.question:
+        if question := find_question(chosen):
             message = f"the time in {path} can be read in several ways"
-            raise make_error(DataError, "E0806", message, notes=[str(chosen)], help=chosen.question)
+            raise make_error(DataError, "E0806", message, notes=[str(chosen)], help=question)
     else:
         raise make_error(
             DataError,
@@ -365,7 +407,7 @@ def choose_series(candidates: Sequence[Series], path: str, name: str | None) -> 
             notes=[f"{s.median:.4g} s from {s}" for s in readings[:MAX_LISTED]],
             help=f"name it with --column, or {PATTERN_HELP}",
         )
-    chosen.settle_clock(is_named)
+    _settle_clock(chosen, is_named)
     return chosen
 
 
@@ -378,13 +420,13 @@ def _select_plausible(readings: Sequence[Series]) -> list[Series]:
             return True
         # In "fwd 60 ms | bwd 120 ms | step 5 ms", the step is that of the optimizer.
         return series not in parts and all(
-            part.median < series.median or part.agrees(series) or part.question
+            part.median < series.median or part.agrees(series) or find_question(part)
             for part in parts
             if part.first.position == series.first.position
         )
 
     def rank(s: Series) -> tuple[bool, int, bool, bool]:
-        is_open = bool(s.question) and not s.is_overruled
+        is_open = bool(find_question(s)) and not s.is_overruled
         return is_open, s.timer.order, not s.is_confirmed, s.is_overruled
 
     ranks = {s: rank(s) for s in readings if is_whole(s)}

@@ -14,14 +14,14 @@ from spn.core.grouping import group_pairs
 
 # The words before a size, in lower case. A `world` is the whole run, whereas `gpus` may be those of
 # a machine. A `group` is at most the run: NCCL has several, and each process of Hugging Face's
-# Trainer says "n_gpu: 1". A `phrase` gives `gpus` in words that a person may write too.
+# Trainer says "n_gpu: 1". A `mention` is in free text, and states nothing.
 _SIZE: Final = re.compile(
     r"\b(?:(?P<data>data.parallel.size)|(?P<nodes>nnodes|num_nodes)|"
     r"(?P<per_node>(?:nproc|gpus).per.node|(?<![a-z] )(?:gpus|devices)(?==\d|: \d))|"
     r"(?P<world>(?<!local.)world.?size|num.processes|rank \d+ of|gpu number(?=:)|member: \d+(?=/)|"
     r"process \d+, total|starting with(?= \d+ processes))|"
     r"(?P<gpus>num_gpus|ngpus?|n_gpus|number of (?:gpus|devices)(?=:))|"
-    r"(?P<phrase>(?:training on|using)(?= \d+ (?:process|device|gpu)))|(?P<group>nranks|n_gpu)|"
+    r"(?P<mention>(?:on|using)(?= \d+ (?:process|device|gpu)))|(?P<group>nranks|n_gpu)|"
     # As Megatron prints them; inference engines have parallel sizes of their own.
     r"(?<!expert.)(?:(?P<pipeline>pipe(?:line)?(?:.model)?)|(?P<tensor>(?:tensor.)?model)|"
     r"(?P<context>context)).parallel(?:_size(?= \.{3})| size(?=:)))"
@@ -35,15 +35,6 @@ _SINGLE: Final = re.compile(
     r"not using distributed mode|a single process on 1 |n_gpu: 1,? distributed training: false"
 )
 _AXES: Final = {"pp": "pipeline", "cp": "context", "tp": "tensor"}
-# People ask, wish and suppose, whereas a program reports.
-_SUPPOSITION: Final = re.compile(r" (?:would|could|wants? to|plan(?:ning)? (?:to|on)|if (?:we|i)) ")
-_QUESTION: Final = re.compile(r"[\w)`\"']\s?\?+(?:[\s!]|$)")
-_PERSONAL: Final = re.compile(
-    r"(?<!\S)(?:i|we|you|us|my|our|let's|will|should|can|might|maybe|try|please|if|how|what|next)"
-    r"(?![^\s,'\u2019])"
-)
-# A report has few words before its phrase, as in "INFO start distributed training on 8 GPUs".
-_LONG_CLAUSE: Final = re.compile(r"(?<!\S)(?:[a-z']+ ){4}$")
 _MESH: Final = re.compile(r"device mesh with (?:parallelism: (.*)|\[([^]]+)\], \[([\d, ]+)\])")
 
 
@@ -56,21 +47,12 @@ class Statement(NamedTuple):
     wording: str = ""
 
 
-def is_remark(lower: str) -> bool:
-    """Detect a question or a supposition, as in the message around a pasted log."""
-    return bool(("?" in lower and _QUESTION.search(lower)) or _SUPPOSITION.search(lower))
-
-
 def find_statements(position: int, lower: str) -> Iterator[Statement]:
     """Yield the sizes on a line, which is in lower case."""
     if not _WORDS.search(lower):
         return
     for match in _SIZE.finditer(lower):
         kind = next(name for name, words in match.groupdict().items() if words)
-        if kind == "phrase":
-            if _PERSONAL.search(lower) or _LONG_CLAUSE.search(lower, endpos=match.start()):
-                continue
-            kind = "gpus"
         yield Statement(position, kind, int(match.groups()[-1]), re.sub(r"\d", "", match[0]))
     for devices in _GPU_LIST.findall(lower):
         yield Statement(position, "per_node", devices.count(",") + 1)
@@ -106,9 +88,11 @@ def describe_run(
     ``is_one_run`` is false if the size changes after the first step.
     """
     ranks = {*timed_ranks, *(s.size for s in statements if s.kind == "rank")}
-    statements = [s for s in statements if s.kind != "rank"]
-    overruled = _find_excess(statements)
-    sizes = _take_largest([s for s in statements if not (overruled and s.kind == "gpus")])
+    mentioned = max((s.size for s in statements if s.kind == "mention"), default=1)
+    statements = [s for s in statements if s.kind not in ("rank", "mention")]
+    sizes = {s.kind: s.size for s in sorted(statements, key=lambda s: s.size)}
+    if mentioned > 1 and _count_devices(sizes) == 1:  # The size may be an option's unused default.
+        sizes = {kind: size for kind, size in sizes.items() if size > 1}
     world = max(_count_devices(sizes), max(ranks) + 1)
     devices = math.prod(sizes.get(kind, 1) for kind in _AXES.values())
     workers = sizes.get("data", max(1, world // devices))
@@ -123,38 +107,15 @@ def describe_run(
         "states_size": states_size or sizes.get("group", 1) > 1,
         "states_total": states_total,
     }
-    pair = _find_conflict(statements, steps, devices) or overruled
+    pair = _find_conflict(statements, steps, devices)
     run["is_one_run"] = not pair or max(pair).position < steps[0]
     return run, _name_both(*pair) if pair else ""
-
-
-def _take_largest(statements: Sequence[Statement]) -> dict[str, int]:
-    return {s.kind: s.size for s in sorted(statements, key=lambda s: s.size)}
 
 
 def _count_devices(sizes: dict[str, int]) -> int:
     per_node = sizes.get("per_node", 1)
     counts = (sizes.get(kind, 1) for kind in ("world", "gpus", "group"))
     return max(sizes.get("nodes", 1) * per_node, *counts)
-
-
-def _find_excess(statements: Sequence[Statement]) -> list[Statement]:
-    """Return the size of the whole run and a larger count of GPUs, or nothing.
-
-    The launcher and the framework know the size, so their statement stands. A total of 1 may be the
-    default of an option that was not used.
-    """
-    own = {s.kind: s for s in sorted(statements, key=lambda s: (s.size, -s.position))}
-    devices = math.prod(own[kind].size for kind in _AXES.values() if kind in own)
-    factors = {"world": 1, "data": devices, "per_node": own["nodes"].size if "nodes" in own else 0}
-    totals = [
-        Statement(own[kind].position, "world", factor * own[kind].size)
-        for kind, factor in factors.items()
-        if kind in own
-    ]
-    total = max(totals, key=lambda s: s.size, default=None)
-    gpus = own.get("gpus")
-    return [total, gpus] if total and gpus and 1 < total.size < gpus.size else []
 
 
 def _find_conflict(statements: Sequence[Statement], steps: Ints, devices: int) -> list[Statement]:
@@ -184,7 +145,7 @@ def _find_conflict(statements: Sequence[Statement], steps: Ints, devices: int) -
         # A machine may have fewer devices than the run, but not more.
         world = largest.get("world")
         gpus = own.get("gpus")
-        if world and gpus and "world" not in own and gpus.size > world.size:
+        if world and gpus and gpus.size > world.size and (world.size > 1 or "world" not in own):
             return [world, gpus]
     return []
 

@@ -13,23 +13,29 @@ import numpy as np
 
 from spn.core.errors import DataError, SpnError, make_error
 from spn.traces.errors import make_content_error, make_meaning_error
-from spn.traces.files import Options, Source, decode_head
+from spn.traces.files import Options, Source
 from spn.traces.labels import UNITS, WORK_RATE
 from spn.traces.readers.log_bars import Groups, read_keras_epochs, select_training
-from spn.traces.readers.log_cuts import mend_lines
 from spn.traces.readers.log_facts import Facts
 from spn.traces.readers.log_formats import (
     TIMESTAMPS,
+    USER_FIELDS,
     compile_pattern,
     compile_user_pattern,
     match_line,
     parse_number,
 )
 from spn.traces.readers.log_parts import PartLine, excludes_waiting, find_breakdown, read_parts
-from spn.traces.readers.log_series import PATTERN_HELP, Line, Series, choose_series
-from spn.traces.readers.log_sizes import describe_run, is_remark
-from spn.traces.readers.log_text import clean_lines
-from spn.traces.readers.log_wraps import unwrap_lines
+from spn.traces.readers.log_series import (
+    PATTERN_HELP,
+    Line,
+    Series,
+    choose_series,
+    find_question,
+    read_series,
+)
+from spn.traces.readers.log_sizes import describe_run
+from spn.traces.readers.log_text import clean_lines, refuse_wrapped
 from spn.traces.records import MIXED_SIZES, NO_TIME, Kind, Layer, Origin, Trace
 from spn.traces.table import Marks, Table, finish
 from spn.traces.tables.columns import parse_unit
@@ -56,17 +62,12 @@ class _Content(NamedTuple):
     facts: Facts
     breakdowns: list[PartLine]
     n_lines: int
-    cut_lines: list[str]
 
 
-def recognises(head: bytes) -> bool:
-    """Detect text with at least two lines that have a timer, or with the last state of a bar."""
-    text = decode_head(head)
-    groups = _collect(text.splitlines(), None).groups
-    return any(
-        timer.name == "Rich" or (len(lines) > 1 and timer is not TIMESTAMPS)
-        for (timer, *_), lines in groups.items()
-    )
+def has_steps(lines: Iterable[str]) -> bool:
+    """Detect at least two lines that time a step, or the last state of a bar."""
+    groups = _collect(lines, None).groups
+    return any(timer.keeps_last_state or len(own) > 1 for (timer, *_), own in groups.items())
 
 
 def read(source: Source, options: Options) -> Trace:
@@ -78,10 +79,11 @@ def read(source: Source, options: Options) -> Trace:
     pattern = compile_user_pattern(options["pattern"]) if "pattern" in options else None
     unit = options.get("unit", "")
     scale = parse_unit(unit, source.path) if unit else None
-    groups, facts, breakdowns, n_lines, cut_lines = _collect(source.lines(), pattern, unit)
+    lines = source.lines() if "format" in options else refuse_wrapped(source, pattern)
+    groups, facts, breakdowns, n_lines = _collect(lines, pattern, unit)
     if not groups:
         what = "has no line that matches the pattern" if pattern else "is of no known format"
-        help = f"for a training log, {PATTERN_HELP}"
+        help = f"for a training log, {PATTERN_HELP}; for a table, give --format table"
         raise make_content_error(f"{source.path} {what}", help=help)
     usable = _list_series(groups, facts, source.path, has_pattern=bool(pattern))
     chosen = choose_series(usable, source.path, options.get("column"))
@@ -91,13 +93,11 @@ def read(source: Source, options: Options) -> Trace:
     table = Table()
     for what, example in chosen.problems.items():
         table.problem(what, example)
-    for example in cut_lines:
-        table.problem("line whose last number may be cut in two, left out", example)
     for other in usable:
         is_rival = other.timer.label.is_whole and other.timer is not TIMESTAMPS
         # The clock has already decided between the timers of one line.
         is_settled = other.is_overruled and other.first.position == chosen.first.position
-        if is_rival and not (other.question or is_settled or other.agrees(chosen)):
+        if is_rival and not (find_question(other) or is_settled or other.agrees(chosen)):
             example = f"{other.median:.4g} s from {other}"
             table.problem("line of another timer, left out", example, len(other.lines))
     run, mixture = describe_run(facts.sizes, {rank for _, rank, _ in groups}, chosen.positions)
@@ -111,6 +111,7 @@ def read(source: Source, options: Options) -> Trace:
     about["timers"] = read_parts(chosen, breakdowns)
     about["global_batch"] = chosen.lines[-1].batch if chosen.lines[-1].batch_is_global else 0
     about["lacks_overlap"] = facts.overlaps is False
+    about["is_averaged"] = chosen.is_averaged
     about["excludes_waiting"] = excludes_waiting(breakdowns)
     origin = Origin(
         path=source.path, format="training log", events=n_lines, sha256=source.sha256, about=about
@@ -122,7 +123,9 @@ def _list_series(groups: Groups, facts: Facts, path: str, *, has_pattern: bool) 
     """Return the series that may time the training steps, or raise DataError (E0803)."""
     example = next(iter(groups.values()))[0].text[:200]
     groups = select_training(read_keras_epochs(groups), facts)
-    candidates = [Series(timer, lines, facts) for (timer, *_), lines in groups.items()]
+    candidates = [
+        read_series(timer, _drop_cut(lines), facts) for (timer, *_), lines in groups.items()
+    ]
     usable = [s for s in candidates if s.valid.any() and (has_pattern or s.count_steps() > 1)]
     if not usable:
         help = (
@@ -135,6 +138,13 @@ def _list_series(groups: Groups, facts: Facts, path: str, *, has_pattern: bool) 
             raise _refuse_bar(max(bars, key=lambda s: s.first.position).lines[-1], facts, path)
         raise make_error(DataError, "E0803", message, notes=[example], help=help)
     return usable
+
+
+def _drop_cut(lines: list[Line]) -> list[Line]:
+    """Leave out the lines that end within their number, as most others show by going on."""
+    name = next((name for name in USER_FIELDS if name in lines[0].fields), "")
+    whole = [x for x in lines if not x.text.rstrip(".,").endswith(x.fields.get(name, "\n"))]
+    return whole if 2 * len(whole) > len(lines) else lines
 
 
 def _refuse_bar(line: Line, facts: Facts, path: str) -> SpnError:
@@ -178,12 +188,9 @@ def _collect(lines: Iterable[str], pattern: re.Pattern[str] | None, unit: str = 
     facts = Facts()
     breakdowns: list[PartLine] = []
     position = -1
-    cut_lines: list[str] = []
-    whole_lines = mend_lines(unwrap_lines(lines, pattern), pattern, cut_lines)
-    for position, text in enumerate(clean_lines(whole_lines)):
+    for position, text in enumerate(clean_lines(lines)):
         lower = text.lower()
-        if not is_remark(lower):
-            facts.update(position, text, lower)
+        facts.update(position, text, lower)
         breakdowns += find_breakdown(position, lower)
         is_bar = False
         if pattern or _KEYWORD.search(lower):
@@ -197,22 +204,23 @@ def _collect(lines: Iterable[str], pattern: re.Pattern[str] | None, unit: str = 
                 groups[timer, rank, fields.get("length", "")].append(line)
                 is_bar = "clock" in fields
         facts.note_activity(position, lower, is_bar)
-    return _Content(groups, facts, breakdowns, position + 1, cut_lines)
+    return _Content(groups, facts, breakdowns, position + 1)
 
 
 def _build_trace(table: Table, series: Series, origin: Origin) -> Trace:
     """Create one step per line, using the logged step numbers if they are increasing."""
     thread = table.thread("", "")
     label = table.label("step", Kind.OTHER, Layer.RANGE)
-    rows = zip(series.lines, series.seconds.tolist(), series.valid, series.paused, strict=True)
-    for line, seconds, is_valid, is_paused in rows:
+    for line, seconds, is_valid in zip(
+        series.lines, series.seconds.tolist(), series.valid, strict=True
+    ):
         if is_valid:
             nanoseconds = max(1, round(seconds * 1e9))
             table.add(label, thread, NO_TIME, nanoseconds, entry=line.position)
         elif seconds == 0:
             table.problem("duration of 0", line.text[:80])
             table.zeros["step"].append(line.position)
-        elif not (is_paused or line is series.first):  # A difference needs an earlier line.
+        elif not math.isnan(seconds):  # It is NaN after a pause, a restart or no earlier line.
             table.problem("line without a usable step time", line.text[:80])
     columns = table.columns()
     steps = series.steps[series.valid]

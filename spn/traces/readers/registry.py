@@ -1,6 +1,7 @@
 """Registry of trace formats, which are detected by content rather than file name."""
 
 import os
+import re
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -16,6 +17,7 @@ from spn.traces.files import (
     OF_STEPS,
     Options,
     Source,
+    decode_head,
     digest_of,
     is_workbook,
     open_sources,
@@ -24,7 +26,7 @@ from spn.traces.readers import (
     execution_graphs,
     jsontable,
     jsontrace,
-    log_text,
+    kinds,
     nsight,
     prometheus,
     stepstats,
@@ -39,6 +41,8 @@ from spn.traces.tables.sheet import TABLE_OPTIONS, Report, Sheet
 lazy from spn.traces.readers import logs
 
 MAX_RECENT_TABLES = 2
+# A log resembles JSON if it begins with a record of Docker, or with the rest of a colour code.
+_JSON_LIKE_LOG = re.compile(rb'\{"log":|\[[\d;]+m')
 SheetOpener = Callable[[Source, Options, Report], Sheet]
 
 
@@ -100,12 +104,14 @@ def _make_table_reader(
 
 LOG = Reader(
     name="training log",
-    recognises=lambda head: not text.has_column_of_durations(head) and logs.recognises(head),
+    recognises=lambda head: b"\0" not in head[:4096] or bool(decode_head(head)),
     read=lambda source, options: logs.read(source, options),  # noqa: PLW0108 (a lazy import)
     options=frozenset({"column", "pattern", "unit"}),
 )
+CSV = _make_table_reader("CSV table", "CSV", text.recognises, text.open_sheet)
+JSON = _make_table_reader("JSON table", "JSON", jsontable.recognises, jsontable.open_sheet)
 READERS: tuple[Reader, ...] = (
-    _make_table_reader("JSON table", "JSON", jsontable.recognises, jsontable.open_sheet),
+    JSON,
     Reader(name="trace in JSON", recognises=jsontrace.recognises, read=jsontrace.read),
     Reader(name="Nsight Systems database", recognises=nsight.recognises, read=nsight.read),
     _make_table_reader("Parquet table", "Parquet", frames.is_parquet, frames.open_parquet),
@@ -114,8 +120,8 @@ READERS: tuple[Reader, ...] = (
     Reader(name="TensorFlow XSpace", recognises=xplane.recognises, read=xplane.read),
     Reader(name="Chakra trace", recognises=execution_graphs.recognises, read=execution_graphs.read),
     _make_table_reader("Prometheus page", "metrics", prometheus.recognises, prometheus.open_sheet),
+    CSV,
     LOG,
-    _make_table_reader("CSV table", "CSV", text.recognises, text.open_sheet),
 )
 
 
@@ -135,6 +141,7 @@ def read(
         (since the start), ``{unit}``, ``{rate}`` (steps/s),
         ``{samples}`` (samples/s) and ``{step}``, as in ``"step {step} took {time}{unit}"``.
     **options : str
+        ``format`` (log or table) says what a text file is, in place of the decision by its lines.
         ``column`` names the timer of a log, or the column of a table. For a table, it may also be
         a difference such as ``"Closed - Opened"``, or ``"diff(elapsed_s)"`` for the differences
         between rows. ``unit`` (ns, us, ms, s, min, h or d) is that of durations that state none.
@@ -188,11 +195,12 @@ def read_each(files: Sequence[Path], options: Options) -> list[list[Trace]]:
     ]
 
 
-def find_reader(head: bytes) -> Reader | None:
-    """Return the first reader that recognises the start of a file."""
-    if log_text.resembles_json(head):
+def find_reader(source: Source) -> Reader | None:
+    """Return the reader that recognises a file, or None for an unknown binary one."""
+    if _JSON_LIKE_LOG.match(source.head):
         return LOG
-    return next((reader for reader in READERS if reader.recognises(head)), None)
+    reader = next((reader for reader in READERS if reader.recognises(source.head)), None)
+    return LOG if reader is CSV and kinds.is_log(source) else reader
 
 
 def sound(trace: Trace) -> Trace:
@@ -210,11 +218,15 @@ def sound(trace: Trace) -> Trace:
 
 def choose_reader(source: Source, options: Options) -> Reader:
     """Return the reader of a file. Raise DataError if there is none, or it lacks an option."""
-    reader = LOG if "pattern" in options else find_reader(source.head)
-    if reader is None and b"\0" in source.head[:4096]:
+    kind = options.get("format", "log" if "pattern" in options else None)
+    if kind not in (None, "log", "table"):
+        raise make_meaning_error(f"format must be log or table, got {kind!r}")
+    reader = LOG if kind == "log" else find_reader(source)
+    if kind == "table" and not (reader and reader.open_sheet):
+        reader = JSON if jsontrace.recognises(source.head) else CSV
+    if reader is None:
         help = f"supported formats: {', '.join(r.name for r in READERS)}"
         raise make_content_error(f"{source.path} is a binary file of an unknown kind", help=help)
-    reader = reader or LOG  # the first step may follow a long preamble
     _check_options(reader, options, source.path)
     return reader
 
@@ -226,7 +238,7 @@ def _read(source: Source, options: Options) -> list[Trace]:
 
 def _check_options(reader: Reader, options: Options, path: str) -> None:
     for option in options:
-        if option not in {*reader.options, IN_ORDER, OF_STEPS}:
+        if option not in {*reader.options, "format", IN_ORDER, OF_STEPS}:
             listed = ", ".join(sorted(reader.options)) or "none"
             help = suggest_closest(option, reader.options) or f"options: {listed}"
             raise make_meaning_error(

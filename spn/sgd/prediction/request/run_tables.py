@@ -129,7 +129,7 @@ def _open_sheet(source: StrPath | DataFrame, path: str, warnings: list[str]) -> 
 
     if isinstance(source, str | os.PathLike):
         file = next(open_sources(Path(path)))
-        reader = find_reader(file.head)
+        reader = find_reader(file)
         return ((reader and reader.open_sheet) or text.open_sheet)(file, {}, report)
     if not hasattr(source, "columns"):
         raise TypeError(
