@@ -143,9 +143,9 @@ def test_number_of_workers(tmp_path: Path, line: str) -> None:
     assert read_times(tmp_path, f"1.00s\n{line}", None).origin.about["workers"] == 8
 
 
-@pytest.mark.parametrize("known", FORMATS, ids=lambda known: known.name)
+@pytest.mark.parametrize("known", FORMATS, ids=lambda known: known.timer.name)
 def test_sample_of_each_format(known: LogFormat) -> None:
-    assert [timer.name for timer, _ in match_line(known.sample, None)] == [known.name]
+    assert [timer.name for timer, _ in match_line(known.sample, None)] == [known.timer.name]
 
 
 @pytest.mark.parametrize(

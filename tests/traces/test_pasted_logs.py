@@ -21,39 +21,17 @@ def write(tmp_path):
 
 
 @pytest.mark.parametrize(
-    "remark",
-    [
-        "Priya: can you check how long this takes using 64 GPUs?",
-        "using 64 GPUs?",
-        "Tom: using 64 GPUs would be nice",
-        "we'll be training on 64 GPUs",
-        "The goal for March is training on 64 GPUs.",
-        "what about world_size=64? thanks",
-        "I want to run it with --nnodes 8 --nproc_per_node 8",
-    ],
+    "phrase",
+    ["Target: training on 64 GPUs", "Using 64 GPUs for training", "world_size=1\nUsing 64 GPUs"],
 )
-def test_remark_states_no_size(write, remark):
-    assert spn.read_profile(write([remark, *STEPS])).lacks_size
-    assert spn.read_profile(write([remark, LAUNCH, *STEPS])).logged_workers == 8
+def test_phrase_states_no_size(write, phrase):
+    with pytest.raises(DataError, match="(?s)E0840.*--layout data=N"):
+        spn.predict(write([phrase, *STEPS]), params={"size": "1 MB"})
+    assert spn.read_profile(write([phrase, LAUNCH, *STEPS])).logged_workers == 8
 
 
-@pytest.mark.parametrize(
-    "report",
-    [
-        "Using 8 GPUs for training",
-        "2026-03-02 09:00:00 INFO Start distributed training on 8 GPUs",
-        "2026-03-02 09:00:00 | INFO | fairseq_cli.train | training on 8 devices (GPUs/TPUs)",
-        "  0%|    | 0/50 [00:00<?, ?it/s]world_size=8",
-        "world_size=1\nUsing 8 GPUs",
-    ],
-)
-def test_report_states_the_size(write, report):
-    assert spn.read_profile(write([report, *STEPS])).logged_workers == 8
-
-
-@pytest.mark.parametrize("total", [LAUNCH, "world size: 8", "data-parallel size: 8"])
-def test_phrase_does_not_override_the_total(write, total):
-    path = write(["Priya: using 64 GPUs", total, *STEPS])
+def test_count_of_gpus_does_not_override_the_world(write):
+    path = write(["num_gpus: 64", "world size: 8", *STEPS])
     with pytest.raises(DataError, match=r"line 1 states 64 devices, and line 2 states 8"):
         spn.read_profile(path)
     assert spn.read_profile(path, layout={"data": 8}).logged_workers == 8
@@ -83,17 +61,26 @@ WRAPS = {
 
 @pytest.mark.parametrize("wrap", WRAPS)
 @pytest.mark.parametrize("log", LOGS)
-def test_wrapped_log_gives_the_clean_result(write, log, wrap):
+def test_wrapped_log_is_refused_unless_its_timers_are_whole(write, log, wrap):
+    refusals = []
     for width in range(60, 111):
         lines = [piece for line in LOGS[log] for piece in WRAPS[wrap](line, width)]
-        job = spn.read_profile(write(["world size: 8", *lines]))
-        assert (len(job.steps), job.step_time) == (10, pytest.approx(5.36)), width
+        try:
+            job = spn.read_profile(write(["world size: 8", *lines]))
+        except DataError as error:
+            refusals.append(str(error))
+        else:
+            assert (len(job.steps), job.step_time) == (10, pytest.approx(5.36)), width
+    assert refusals
+    assert all("are cut at" in text and "original file" in text for text in refusals)
 
 
-def test_wrapped_log_keeps_its_line_numbers(write):
-    lines = [piece for line in LOGS["Megatron"] for piece in WRAPS["fold"](line, 100)]
-    with pytest.raises(DataError, match="line 1 states 8 devices, and line 24 states 4"):
-        spn.read_profile(write(["world size: 8", *lines, "world size: 4", *lines]))
+def test_format_overrules_the_refusal_of_cut_lines(write):
+    step = "step {} | loss 2.500 | lr 0.00100 | grad norm 2.113 | scale 1024"
+    path = write([line for i in range(10, 20) for line in (step.format(i), "step_time 0.25 s")])
+    with pytest.raises(DataError, match="(?s)cut at about 64 columns.*--format log"):
+        spn.read_trace(path)
+    assert spn.read_profile(path, format="log").step_time == pytest.approx(0.25)
 
 
 @pytest.mark.parametrize(
@@ -146,20 +133,10 @@ def test_size_of_one_is_singular(write, option, words):
         spn.read_profile(write(lines))
 
 
-@pytest.mark.parametrize("wrap", WRAPS)
 @pytest.mark.parametrize("log", LOGS)
-@pytest.mark.parametrize("wrapped", [{10}, {3, 4}])
-def test_few_wrapped_lines_give_the_clean_result(write, log, wrap, wrapped):
-    for width in range(84, 108):
-        pieces = (WRAPS[wrap](x, width) if i in wrapped else [x] for i, x in enumerate(LOGS[log]))
-        job = spn.read_profile(write([piece for line in pieces for piece in line]))
-        assert (len(job.steps), job.step_time) == (10, pytest.approx(5.36)), width
-
-
-@pytest.mark.parametrize(("end", "steps"), [("2\n50", 9), ("25\n0", 9), ("250\n7", 8)])
-def test_digits_below_a_line_that_looks_complete(write, end, steps):
-    line = "step {} | loss 2.500 | lr 0.00100 | grad norm 2.113 | step_time_ms {}"
-    path = write([line.format(i, end if i == 5 else 250) for i in range(1, 10)])
-    trace = spn.read_trace(path)
-    assert trace.duration_ns.tolist() == [250_000_000] * steps
-    assert ("may be cut in two" in str(trace.warnings())) == (steps == 8)
+def test_single_line_that_is_cut_within_its_time_is_left_out(write, log):
+    lines = LOGS[log].copy()
+    column = lines[3].replace(".", "5").index("535" if log == "Megatron" else "55357", 60) + 2
+    lines[3:4] = lines[3][:column], lines[3][column:]
+    job = spn.read_profile(write(lines))
+    assert job.step_time == pytest.approx((10 * 5.36 - 5.3575) / 9)

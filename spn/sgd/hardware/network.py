@@ -34,7 +34,7 @@ MIN_RANGE = 4  # ratio of the largest to the smallest transfers that is needed t
 FIT_ROUNDS = 30  # Each at least halves the error, which leaves a billionth.
 _COLOUR = re.compile(r"\x1b\[[\d;?]*[A-Za-z]")
 
-Origin = Literal["measured", "estimated", "given", "fitted", "assumed"]
+Origin = Literal["measured", "logged", "estimated", "given", "fitted", "assumed"]
 
 
 @immutable(kw_only=True)

@@ -187,6 +187,32 @@ class Timers:
 
 
 @immutable(kw_only=True, eq=False)
+class Statements:
+    """The settings that a training log states. Zero or "" stands for one that it does not.
+
+    Attributes
+    ----------
+    passes : dict
+        The passes of a worker in one step, by the devices of the logged run and of smaller ones.
+    parameters : float
+        The number of trained parameters.
+    dtype, mechanism : str
+        Their precision, and the bundled mechanism that shards them or their optimizer.
+    peak_memory : float
+        The most bytes that a device is shown to have held.
+    lacks_overlap : bool
+        Whether gradients are exchanged only after the backward pass.
+    """
+
+    passes: dict[int, int] = field(default_factory=dict)
+    parameters: float = 0
+    dtype: str = ""
+    mechanism: str = ""
+    peak_memory: float = 0
+    lacks_overlap: bool = False
+
+
+@immutable(kw_only=True, eq=False)
 class OperationGraph:
     """The n operations of a server's worker, and its k transfers in each direction.
 
@@ -252,8 +278,8 @@ class Profile:
         with a value for every such column.
     logged_batch : float
         The global batch that a log states, or 0.
-    lacks_overlap : bool
-        Whether a log states that gradients are exchanged only after the backward pass.
+    stated : Statements
+        The other settings that a log states.
     machine_devices : int
         The GPUs of the recorded machine, or 0 if unknown.
     process_devices, process_replicas : int
@@ -298,7 +324,7 @@ class Profile:
     timers: dict[int, Timers] = field(default_factory=dict)
     logged_rates: dict[str, list[float]] = field(default_factory=dict)
     logged_batch: float = 0
-    lacks_overlap: bool = False
+    stated: Statements = field(default_factory=Statements)
     machine_devices: int = 0
     process_devices: int = 1
     process_replicas: int = 1
@@ -359,6 +385,11 @@ class Profile:
         """The batches that the recorded run processed side by side."""
         logged_replicas = self.logged_workers // self.layout.tensor
         return (logged_replicas or self.layout.replicas) * self.process_replicas
+
+    @property
+    def logged_passes(self) -> int:
+        """The passes in each logged step, or 0 if no log states them."""
+        return self.stated.passes.get(self.logged_workers, 0)
 
     def has_batch(self, batch: float) -> bool:
         """Return whether a pass had this batch, by the framework's settings or the recorder's count."""

@@ -309,7 +309,9 @@ def _hides_overlap(job: Profile) -> bool:
     keeps one layer, which predicts the jobs under "GPU jobs" in docs/validation.md better.
     """
     is_timed = any(timers.communication for timers in job.timers.values())
-    return bool(job.source) and not (job.has_layers or job.link or is_timed or job.lacks_overlap)
+    return bool(job.source) and not (
+        job.has_layers or job.link or is_timed or job.stated.lacks_overlap
+    )
 
 
 def _overlaps_by_layer(mechanism: Mechanism) -> bool:

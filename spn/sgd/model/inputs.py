@@ -56,6 +56,10 @@ class Inputs:
         The devices of the trace or the run from which ``compute`` is known.
     derived : frozenset of str
         The values that were not given, but follow from a transformer's config.json.
+    logged : frozenset of str
+        The values that were not given, but follow from what a training log states.
+    has_unknown_state : bool
+        Whether a log shows less memory than the parameters and their optimizer would take.
     peak_setup : (Mechanism, dict) or None
         The mechanism and the parameter values with which a given peak of memory was measured.
     """
@@ -69,6 +73,8 @@ class Inputs:
     exact: frozenset[str] = frozenset()
     timed_workers: int = 1
     derived: frozenset[str] = frozenset()
+    logged: frozenset[str] = frozenset()
+    has_unknown_state: bool = False
     peak_setup: tuple[Mechanism, Values] | None = None
 
     def with_params(self, values: Params) -> Inputs:

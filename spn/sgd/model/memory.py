@@ -141,7 +141,7 @@ def estimate_memory(inputs: Inputs, mechanism: Mechanism, values: Values) -> Mem
     inputs = inputs.with_defaults(mechanism.presets)
     job = inputs.job
     has_size = inputs.settings.size or inputs.traced_size
-    if not has_size or "weights" not in values:
+    if not has_size or "weights" not in values or inputs.has_unknown_state:
         return Memory()
     values = dict(values)
     if job and "steps_per_cycle" in values:  # This net only follows the recorded collectives.

@@ -292,10 +292,11 @@ def _keep_recorded_batch(profiles: list[dict[str, Inputs]]) -> list[dict[str, In
     if terms.batch is None:
         raise make_job_error("a plan needs the samples of a pass", help="give -p batch=N")
     is_chosen = terms.global_batch is not None or first.settings.accumulation is not None
-    if not is_chosen and job and job.recording.batch:
+    if not is_chosen and job and (job.recording.batch or job.logged_passes):
         # A given batch alone corrects the recorded one. With a time, it describes another pass.
-        batch = first.batch if first.settings.compute is None else job.recording.batch
-        size = batch * job.passes * job.replicas
+        recorded = job.recording.batch or first.batch
+        batch = first.batch if first.settings.compute is None else recorded
+        size = batch * (job.logged_passes or job.passes) * job.replicas
         return [{name: x.with_terms(global_batch=size) for name, x in p.items()} for p in profiles]
     if terms.steps and terms.global_batch is None:
         message = (

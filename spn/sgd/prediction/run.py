@@ -27,6 +27,7 @@ from spn.sgd.model.inputs import ClusterSource
 from spn.sgd.prediction.calibration.basis import fit_basis
 from spn.sgd.prediction.diagnosis.explain import explain_prediction
 from spn.sgd.prediction.report.result import Prediction
+from spn.sgd.prediction.request.logged import adopt_logged_passes
 from spn.sgd.prediction.request.measured import add_recordings
 from spn.sgd.prediction.request.plans import list_plans
 from spn.sgd.prediction.request.read import (
@@ -148,6 +149,8 @@ def predict(  # noqa: PLR0913 (one keyword for each option)
             return predict_memory(request, inputs)
 
         # 2. Configure
+        has_runs = measured is not None or validate is not None
+        inputs = adopt_logged_passes(inputs, request.workers, has_runs)
         plans, runs, warnings = list_plans(request, inputs, measured)
         held_out, remarks = read_held_out(validate, inputs, plans, runs)
         warnings = [*map(make_caveat, remarks), *warnings]

@@ -109,7 +109,7 @@ def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[Note
             f"the recording may have begun within the accumulation, of which it shows {passes} "
             "passes: set -p accumulation=N, or call profiler.step() once per optimizer step"
         )
-    elif not has_times and steps < 3:
+    elif not has_times and steps < 3 and not trace.parts[0].about.get("is_averaged"):
         advice = "record ten or more"
         if trace.is_kineto():
             advice += ", with schedule(wait=1, warmup=2, active=10)"

@@ -22,6 +22,7 @@ from spn.sgd.job.profile import Profile, Timers
 from spn.sgd.job.slow_steps import find_level_change, is_smoothed
 from spn.sgd.job.steps import NS, MeasuredStep
 from spn.sgd.reading.groups import Groups
+from spn.sgd.reading.statements import count_passes, read_statements
 from spn.traces.readers.log_series import OpenBatch
 from spn.traces.records import MIXED_SIZES, Origin, Trace
 from spn.traces.table_steps import Run, TableSteps, format_sum
@@ -52,6 +53,10 @@ def read_logged_job(
     if "open_batch" in about and replicas > 1:
         raise OpenBatch(*about["open_batch"]).ask(trace.path, replicas)
     smaller_runs = {size: own.step for size, own in timers.items()}
+    files = group_pairs((_read_stated_size(part), part) for part in trace.parts)
+    own_files = [file for size in files if size not in smaller_runs for file in files[size]]
+    passes = {size: count_passes(files[size], size) for size in smaller_runs}
+    passes[workers] = count_passes(own_files, max(1, replicas))
     if steps and not table.is_local:
         timers[workers] = _average_timers(trace, table.runs)
     job = Profile(
@@ -62,7 +67,7 @@ def read_logged_job(
         timers=timers,
         logged_rates=about.get("rates", {}),
         logged_batch=about.get("global_batch", 0),
-        lacks_overlap=any(part.about.get("lacks_overlap") for part in trace.parts),
+        stated=read_statements(own_files, groups.degrees.get("tensor", 1), passes),
         source=f"{count(len(steps), 'step')} from {about.get('matched', format_sum(table.operations))}",
         notes=tuple(warnings),
     )

@@ -93,7 +93,9 @@ CONSUMERS: Mapping[str, Callable[[], Consumer]] = {
 
 
 def recognises(head: bytes) -> bool:
-    """Detect JSON, but not a log that starts with "[12:00] text" or with a Python dictionary."""
+    """Detect JSON, but not a log that starts with "[12:00] text" or with a dictionary of settings."""
+    if re.match(rb"(?s)\s*\{[^][]*?\}[ \r]*\n\s*(?:\w|\[[^{\s])", head[:4096]):
+        return False
     return is_json(head) and not re.match(rb"""\s*(\[[^][{"\n]+\]\s*\S|\{'\w+': \d)""", head)
 
 

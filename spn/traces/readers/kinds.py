@@ -3,40 +3,46 @@
 import csv
 import os
 import re
-from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
-from itertools import dropwhile
+from itertools import chain, pairwise
+from statistics import mode
 
 from spn.traces.files import HEAD, Source, decode_head
+from spn.traces.tables import text
 from spn.traces.tables.notation import is_value
 lazy from spn.traces.readers import logs
 
 # These limits are judgements.
 PIECES = 16  # of a large file, which together are as long as the part from its start
 MAX_NOTES = 10  # lines of text that even a short table may have below it
-MAX_LABEL = 4  # words in a row without a value
+MAX_NOTE_SHARE = 0.1  # of the lines of a longer one
 
 _SEPARATORS = "\t;|,"
 # Python's logging writes this comma, which separates no cells.
 _MILLISECONDS = re.compile(r"(?<=\d\d:\d\d:\d\d),(?=\d{3}[]:| ](?! ?[mun]?s\b))")
+_MESSAGE = re.compile(r"[A-Za-z]: |^\s*+(?:\S++\s++){4}\S")  # a setting, or five words
 _NAMED_NUMBER = re.compile(r"[a-z][\s:=\"'[]+\d|\d ?/ ?\d", re.IGNORECASE)
 
 
 def is_log(source: Source) -> bool:
-    """Return whether the lines outside any table time steps, or are messages for the most part."""
+    """Return whether a text in which a header was found is a log nevertheless.
+
+    It is if it times steps, other than in a few cells, or if too many lines are messages.
+    """
     lines = _MILLISECONDS.sub(".", _sample_text(source)).splitlines()
     lines = [line for line in lines if line.strip() and not line.startswith("#")]
-    others = min((_remove_table(lines, separator) for separator in _SEPARATORS), key=len)
-    named = [line for line in others if _NAMED_NUMBER.search(line)]
-    if named and logs.has_steps(named):
+    rows = max((_find_rows(lines, separator) for separator in _SEPARATORS), key=len)
+    named = {k for k, line in enumerate(lines) if _NAMED_NUMBER.search(line)}
+    if 2 * len(named & rows) <= len(rows) or text.has_column_of_durations(source.head):
+        named -= rows
+    if named and logs.has_steps(lines[k] for k in sorted(named)):
         return True
-    # What precedes the first row may be a title.
-    title = len(lines) - len(list(dropwhile(_is_message, lines)))
-    messages = sum(map(_is_message, others))
-    return title == len(lines) > MAX_NOTES or messages - title > max(
-        MAX_NOTES, (len(lines) - title) / 2
-    )
+    # What precedes the first value may be a title.
+    first = next((k for k, line in enumerate(lines) if _has_value(line)), 0)
+    others = [lines[k] for k in range(first, len(lines)) if k not in rows]
+    messages = sum(not _has_value(line) for line in others if _MESSAGE.search(line))
+    return messages > max(MAX_NOTES, MAX_NOTE_SHARE * len(lines))
 
 
 def _sample_text(source: Source) -> str:
@@ -61,24 +67,22 @@ def _sample_text(source: Source) -> str:
     return decode_head(b"\n".join(pieces))
 
 
-def _remove_table(lines: Sequence[str], separator: str) -> Sequence[str]:
-    """Return the lines that are not rows of the usual width below a header, which has no numbers."""
+def _find_rows(lines: Sequence[str], separator: str) -> set[int]:
+    """Return the positions of the rows of the usual width, if the first of them has no number."""
     reader = csv.reader(lines, delimiter=separator, skipinitialspace=True)
-    rows: list[tuple[list[str], int]] = []
+    rows: list[tuple[list[str], int]] = [([], 0)]
     with suppress(csv.Error):
         rows.extend((cells, reader.line_num) for cells in reader)
-    widths = Counter(len(cells) for cells, _ in rows if len(cells) > 1)
-    width = max(widths, key=widths.__getitem__, default=0)
-    header = next((cells for cells, _ in rows if len(cells) == width), ["0"])
-    if any(map(is_value, " ".join(header).replace("=", " ").replace(":", " ").split())):
-        return lines
-    starts = [0, *(end for _, end in rows)]
-    return [
-        lines[start] for start, (cells, _) in zip(starts, rows, strict=False) if len(cells) != width
-    ]
+    width = mode([len(cells) for cells, _ in rows if len(cells) > 1] or [0])
+    header = next(cells for cells, _ in rows if len(cells) == width)
+    if any(map(is_value, re.split(r"[\s:=]", " ".join(header)))):
+        return set()
+    spans = (
+        range(start, end) for (_, start), (cells, end) in pairwise(rows) if len(cells) == width
+    )
+    return set(chain.from_iterable(spans))
 
 
-def _is_message(line: str) -> bool:
-    """Detect a line of words that has no value in a cell of its own."""
-    cells = re.split(rf"[{_SEPARATORS}]|  ", line)
-    return len(line.split()) > MAX_LABEL and not any(is_value(cell.strip(' "')) for cell in cells)
+def _has_value(line: str) -> bool:
+    """Detect a number, a duration or a date in a cell of its own."""
+    return any(is_value(cell.strip(' "')) for cell in re.split(rf"[{_SEPARATORS}]|  ", line))

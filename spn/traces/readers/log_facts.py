@@ -1,7 +1,8 @@
-"""What a training log states besides its step times: the batch, the devices and the pauses."""
+"""What a training log states besides its step times: its settings, devices and pauses."""
 
 import math
 import re
+from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -14,11 +15,26 @@ _BATCH: Final = compile_pattern(
     r"(\d{1,3}(?:,\d{3})+|\d{1,12}(?:\.\d+)?(?:e\+?\d\d?)?)\b(?!,\d{3}|\.\d| ?tokens| per )"
 )
 _WORDS_BEFORE: Final = re.compile(r"[a-z_ -]*$")
-_ACCUMULATION: Final = compile_pattern(
-    r"accum(?:ulation.steps|.grad|ulate.grad.batches)[\"' .:=]+([1-9]\d{0,4})\b"
-)
-# Megatron and DeepSpeed print these settings, which are off by default.
-_OVERLAP: Final = re.compile(r"overlap_(?:grad_reduce|comm)[\"' .:=]+(true|false)\b")
+_IS: Final = r"[\"' .:=]+"
+_COUNT: Final = r"(\d[\d,]*(?:\.\d+)?(?:e\+?\d+)?(?: ?(?:[kmb]|million|billion))?)\b(?![.,]?\d|%)"
+# For each setting, a word that spares most lines the search, and its forms in lower case. Dots
+# before a value show that Megatron or DeepSpeed printed it.
+_SETTINGS: Final = {
+    # A log may quote its script or its configuration, as in "5 * 8" or "8 // world_size".
+    "accumulation": ("accum", rf"accum(?:ulation.steps|.steps|.grad){_IS}([1-9]\d{{0,4}}(?: \* [1-9]\d?)?)\b(?! *[/*])"),
+    "micro_batch": ("micro", rf"micro.batch.size(?:.per.gpu)?{_IS}([1-9]\d{{0,5}})\b(?! *[/*])"),
+    "trainable": ("trainable", rf"(?<!non.)trainable.param(?:eter)?s *[:=] *{_COUNT}|{_COUNT} +trainable params"),
+    "per_device": ("param", rf"number of parameters on [^:]*model parallel rank [^:]*: {_COUNT}"),
+    "parameters": ("param", rf"\b(?:number of|num|n|total|model).param(?:eter)?s *[:=] *{_COUNT}|{_COUNT} total parameters"),
+    "dtype": ("16", r"\b(bf16|fp16|bfloat16)(?:_enabled)? \.+ true|\b(b?float16)_config \.+ enabled=true|"
+        r"16(?:bit)? automatic (mixed) precision"),
+    "weights": ("dtype", r"(?:params_dtype \.+|under default dtype) torch\.(b?float(?:16|32))"),
+    "zero": ("optimiz", r"zero_optimization_stage \.+ ([1-3])|use_(distributed)_optimizer \.+ true"),
+    "fsdp": ("sdp", r"applied ([fh]sdp) to|\bfsdp=\[[^]]*'(full_shard|shard_grad_op|hybrid_shard)'"),
+    "overlap": ("overlap", rf"overlap_(?:grad_reduce|comm){_IS}(true|false)\b"),
+    "memory": ("mem", r"(?:max allocated|max mem|peak memory \w+): (\d+(?:\.\d+)?)(?= mib| \||$)|"
+        r"(?:maxmemallocated=|\bmemory: +(?=\S+gib\())(\d+(?:\.\d+)?g)"),
+}  # fmt: skip
 # The word must not be part of a path or of the name of a host, such as test-node-1.
 _PAUSE: Final = re.compile(
     r"(?<![a-z])(?<!\w-)(?:(?:eval|valid|test|predict)[a-z]*|val|sav(?:e|ed|ing)|checkpoint\w*|ckpt)"
@@ -70,10 +86,8 @@ class Facts:
     batch : BatchSize
     sizes : list of Statement
         Every number of processes or devices, in the order of the lines.
-    accumulation : int
-        The passes of a step, or 1 if they are not stated.
-    overlaps : bool or None
-        Whether any setting lets the exchange of gradients overlap the backward pass, if one is stated.
+    settings : dict
+        The texts of the values that are stated for each of ``_SETTINGS``, in the order of the lines.
     pauses : list of int
         The positions of the lines that mention an evaluation or a checkpoint.
     losses : list of int
@@ -82,19 +96,22 @@ class Facts:
 
     batch: BatchSize = field(default_factory=BatchSize)
     sizes: list[Statement] = field(default_factory=list)
-    accumulation: int = 1
-    overlaps: bool | None = None
+    settings: dict[str, list[str]] = field(default_factory=lambda: defaultdict(list))
     pauses: list[int] = field(default_factory=list)
     losses: list[int] = field(default_factory=list)
+
+    @property
+    def accumulation(self) -> int:
+        """The passes that the log states last, or else 1."""
+        return math.prod(map(int, self.settings.get("accumulation", ["1"])[-1].split("*")))
 
     def update(self, position: int, text: str, lower: str) -> None:
         """Take note of the settings on a line, which is also given in `lower` case."""
         if "batch" in lower or "device" in lower:
             self.batch.update(text)
-        if "accum" in lower and (match := _ACCUMULATION.search(text)):
-            self.accumulation = int(match[1])
-        if "overlap" in lower and (settings := _OVERLAP.findall(lower)):
-            self.overlaps = self.overlaps or "true" in settings
+        for name, (word, pattern) in _SETTINGS.items():
+            for match in re.finditer(pattern, lower) if word in lower else ():
+                self.settings[name].append("".join(match.groups("")))
         self.sizes += find_statements(position, lower)
 
     def note_activity(self, position: int, lower: str, is_bar: bool) -> None:

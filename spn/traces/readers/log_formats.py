@@ -44,6 +44,7 @@ class Timer(NamedTuple):
     is_known_format: bool = False
     is_pattern: bool = False  # given by the user
     may_be_total: bool = False  # since users edit the training loop
+    shares_passes: bool = False  # among the workers, so that its accumulation is their sum
     may_time_evaluation: bool = False  # in lines of the same format
     is_cumulative_rate: bool = False  # of one worker, since the first step
     prints_every_step: bool = False  # although without its number
@@ -74,7 +75,7 @@ FORMATS: Final = (
         "elapsed",
     ),
     LogFormat(
-        Timer("nanoGPT", may_be_total=True),
+        Timer("nanoGPT", may_be_total=True, shares_passes=True),
         "iter 3: loss 10.8, time 469.40ms, mfu -100.00%",
         r"\biter {step}: loss \S+ time:? {time}{unit}, mfu",
         ", mfu",

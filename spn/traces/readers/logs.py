@@ -97,7 +97,9 @@ def read(source: Source, options: Options) -> Trace:
         is_rival = other.timer.label.is_whole and other.timer is not TIMESTAMPS
         # The clock has already decided between the timers of one line.
         is_settled = other.is_overruled and other.first.position == chosen.first.position
-        if is_rival and not (find_question(other) or is_settled or other.agrees(chosen)):
+        if is_rival and not (
+            chosen.is_confirmed or find_question(other) or is_settled or other.agrees(chosen)
+        ):
             example = f"{other.median:.4g} s from {other}"
             table.problem("line of another timer, left out", example, len(other.lines))
     run, mixture = describe_run(facts.sizes, {rank for _, rank, _ in groups}, chosen.positions)
@@ -110,7 +112,11 @@ def read(source: Source, options: Options) -> Trace:
         about["open_batch"] = list(batch)  # The user may yet give the number of workers.
     about["timers"] = read_parts(chosen, breakdowns)
     about["global_batch"] = chosen.lines[-1].batch if chosen.lines[-1].batch_is_global else 0
-    about["lacks_overlap"] = facts.overlaps is False
+    about["settings"] = dict(facts.settings)
+    if chosen.may_time_passes:
+        about["settings"].pop("micro_batch", None)
+    elif "accumulation" in facts.settings:
+        about["all_passes" if chosen.timer.shares_passes else "passes"] = facts.accumulation
     about["is_averaged"] = chosen.is_averaged
     about["excludes_waiting"] = excludes_waiting(breakdowns)
     origin = Origin(
@@ -130,7 +136,7 @@ def _list_series(groups: Groups, facts: Facts, path: str, *, has_pattern: bool) 
     if not usable:
         help = (
             "at least two lines need a positive time, step numbers and timestamps, or a rate of "
-            "samples after a line such as 'global batch size: 256'"
+            f"samples after a line such as 'global batch size: 256'. For another wording, {PATTERN_HELP}"
         )
         message = f"{path} contains no step times"
         bars = [s for s in candidates if "clock" in s.first.fields and s.valid.any()]

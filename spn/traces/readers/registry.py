@@ -30,6 +30,7 @@ from spn.traces.readers import (
     nsight,
     prometheus,
     stepstats,
+    trainer_state,
     xplane,
 )
 from spn.traces.readers.folders import list_files
@@ -111,6 +112,7 @@ LOG = Reader(
 CSV = _make_table_reader("CSV table", "CSV", text.recognises, text.open_sheet)
 JSON = _make_table_reader("JSON table", "JSON", jsontable.recognises, jsontable.open_sheet)
 READERS: tuple[Reader, ...] = (
+    Reader(name="trainer state", recognises=trainer_state.recognises, read=trainer_state.read),
     JSON,
     Reader(name="trace in JSON", recognises=jsontrace.recognises, read=jsontrace.read),
     Reader(name="Nsight Systems database", recognises=nsight.recognises, read=nsight.read),

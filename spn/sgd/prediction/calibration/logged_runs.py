@@ -51,7 +51,8 @@ def find_logged_run(
             if r.workers > 1 and r.workers / r.value < (1 + RUN_ERROR) * seconds and not r.params
         ][:1]
     # If the transfers alone take longer than the logged step, no `compute` can fit.
-    network = _time_network(inputs, TrainingPlan(mechanism, workers), context)
+    plan = _plan_logged_run(inputs, mechanism, workers)
+    network = _time_network(inputs, plan, context)
     if network > (1 + RUN_ERROR) * seconds:
         message = (
             f"a step of the logged run with {workers} workers took {format_time(seconds)}, but "
@@ -60,14 +61,19 @@ def find_logged_run(
         help = (
             "describe that run: give its size, --bandwidth and -p per_node, and name its mechanism "
             "first. To predict another setup, also give the time without communication, which is "
-            f"at most that of the step, as in -p compute={seconds:.3g}s"
+            f"at most that of the step, as in -p compute={seconds / (job.logged_passes or 1):.3g}s"
         )
         raise make_job_error(message, help=help)
-    return Run(TrainingPlan(mechanism, workers), workers / seconds, is_modelled=True), [
-        f"the steps are of a run with {workers} workers and already contain communication, so "
-        f"compute is fitted as if that run had used {mechanism} with the inputs "
-        "below: to predict a change of these, also give the fitted value as -p compute=TIME"
-    ]
+    return Run(plan, workers / seconds, is_modelled=True), []
+
+
+def _plan_logged_run(inputs: Inputs, mechanism: Mechanism, workers: int) -> TrainingPlan:
+    """Return the plan of a logged run, with the passes that it states if the request has others."""
+    assert inputs.job is not None
+    requested = inputs.specialise(mechanism, workers).get_count("accumulation")
+    passes = inputs.job.stated.passes.get(workers, requested)
+    plan = TrainingPlan(mechanism, workers)
+    return plan if passes == requested else plan.with_params({"accumulation": passes})
 
 
 def _remove_work(plan: TrainingPlan, inputs: Inputs) -> TrainingPlan:
@@ -94,8 +100,12 @@ def describe_logged_runs(inputs: Inputs, logged: Run) -> tuple[Inputs, list[Run]
         own = inputs.specialise(mechanism, devices)
         is_sharded = Trait.SHARDED_OPTIMIZER in mechanism.traits
         shards = own.get_count("shards", devices // inputs.tensor) if is_sharded else 1
-        timers[devices] = replace(run, passes=own.get_count("accumulation"), shards=shards)
-    smaller = [Run(TrainingPlan(mechanism, n), n / time) for n, time in job.smaller_runs.items()]
+        passes = job.stated.passes.get(devices) or own.get_count("accumulation")
+        timers[devices] = replace(run, passes=passes, shards=shards)
+    smaller = [
+        Run(_plan_logged_run(inputs, mechanism, n), n / time)
+        for n, time in job.smaller_runs.items()
+    ]
     return replace(inputs, job=replace(job, timers=timers)), [*smaller, logged]
 
 

@@ -395,7 +395,8 @@ class Prediction(ResultTable):
             return f"Measured ({steps} of {format_time(self.job.step_time)})"
         if origin == "given" and self._cluster_name:
             return f"Given by you or by the cluster {self._cluster_name}"
-        return "Calibrated" if origin == "fitted" else origin.capitalize()
+        names = {"fitted": "Calibrated", "logged": "Taken from the log"}
+        return names.get(origin, origin.capitalize())
 
     def _breakdown_table(self, verbose: bool) -> Table:
         parts = dict.fromkeys(name for b in self.breakdowns for name in b.parts)

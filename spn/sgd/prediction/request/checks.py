@@ -136,7 +136,14 @@ def check_size(
     is_changed = not is_traced or (job.workers > 1 and inputs.params)
     if is_changed or set(counts) - {inputs.tensor, job.layout.devices}:
         message = "the trace does not record the size of the gradients"
-        raise make_job_error(message, help=_SIZE_ADVICE)
+        help = _SIZE_ADVICE
+        if job.stated.parameters:
+            message = f"{job.path} states the parameters, but not the precision of their gradients"
+            help = "give -p dtype=bf16 if the weights have 16 bits, or -p dtype=fp32, as under autocast"
+        elif job.logged_workers:
+            message = f"{job.path} does not state the size of the gradients"
+            help = "give their bytes, as in -p size=100MB, or -p parameters=7B -p dtype=bf16"
+        raise make_job_error(message, help=help)
     return [
         make_caveat(
             f"gradient sizes are unknown, so the job is only replayed: {_SIZE_ADVICE}", "W0802"
@@ -187,12 +194,13 @@ def _warn_unused(
     names = dict.fromkeys(name for case in cases for name in case.params)
     names.pop("batch", None)  # It also converts steps to samples.
     names.pop("weights", None)  # They also take memory.
+    names = {name: None for name in names if name not in inputs.logged}
     if job:
         names.pop("size", None)  # It also scales the recorded collectives.
         if is_traced_bucket(job, inputs.settings):
             names.pop("bucket", None)
         has_own_time = "compute" in names or (job.logged_workers > 1 and not job.link)
-        if "accumulation" in names and not (has_own_time or job.shows_passes):
+        if "accumulation" in names and not (has_own_time or job.shows_passes or job.logged_passes):
             yield make_caveat(
                 "the recording does not show its passes, so accumulation multiplies the whole "
                 "recorded step: if that step already includes all passes, give its samples as -p "

@@ -7,17 +7,14 @@ its hardware for any number of workers. No net is built here.
 """
 
 import inspect
-import math
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import islice
-from statistics import median
 from typing import Any
 
-from spn.core.errors import ModelError, SpnError, require, suggest
-from spn.core.formatting import count
+from spn.core.errors import ModelError, require, suggest
 from spn.core.immutable import immutable
 from spn.core.keywords import check_keywords, convert_mapping
 from spn.core.note import Note
@@ -30,7 +27,6 @@ from spn.sgd.errors import make_job_error, make_parameter_error
 from spn.sgd.hardware.cluster import parse_quantity
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.transformer import Transformer
-from spn.sgd.job.variation import list_loader_waits
 from spn.sgd.mechanism import Mechanism, MechanismSource, Trait, find_mechanism, is_zero3
 from spn.sgd.model.compute import advise_step_time, estimate_compute
 from spn.sgd.model.inputs import ClusterSource, Inputs, read_inputs
@@ -38,6 +34,14 @@ from spn.sgd.model.scenario import TrainingPlan, read_values
 from spn.sgd.model.settings import CORRECTIONS, SETTINGS, convert_value, split_values
 from spn.sgd.model.terms import Dtype, Terms, check_terms, convert_global_batch, parse_params
 from spn.sgd.prediction import intervals
+from spn.sgd.prediction.request.logged import (
+    check_logged_memory,
+    divide_logged_step,
+    forget_passes,
+    list_logged_values,
+    match_logged_rate,
+    require_logged_size,
+)
 from spn.sgd.reading.sources import PARSER_OPTIONS, Sources
 from spn.solvers import Simulation
 
@@ -52,9 +56,6 @@ ZERO3_CAVEAT = make_caveat(
     "to 5 times slower: time a run of it, and add that with --measured",
     "W0804",
 )
-# A logged rate and a logged step time can be averages over different steps. The value is a
-# judgement, well below the factor of 2 by which a forgotten pass or worker changes the rate.
-RATE_TOLERANCE = 0.2
 # Counted as a usual transformer, an unknown architecture has had up to 8 times too many parameters.
 # A given number below this share of that count therefore cannot be the whole model.
 ADAPTER_SHARE = 0.05
@@ -232,30 +233,22 @@ def read_request(request: Request, sources: Sources, cluster: ClusterSource | No
     inputs = _adopt_declared(inputs, mechanisms)
     check_terms(inputs.given_terms, inputs.terms)
     inputs = inputs.with_terms(global_batch=convert_global_batch(inputs.terms))
+    if not all("accumulation" in mechanism.parameters for mechanism in mechanisms):
+        inputs = forget_passes(inputs)
     if "compute" not in request.params:
-        _require_logged_size(inputs.job)
+        require_logged_size(inputs.job)
         _require_recorded_batch(inputs)
-        inputs = _match_logged_rate(inputs)
+        inputs = match_logged_rate(inputs)
     if not _is_unknown(request.params.get("compute")):
-        inputs = _divide_logged_step(inputs)
+        inputs = divide_logged_step(inputs, bool(inputs.settings.size) or "size" in request.params)
     tensor = inputs.given_terms.tensor or inputs.tensor
     require(tensor == inputs.tensor, "tensor", f"the traced degree {inputs.tensor}", tensor)
     if exact:
         inputs = _mark_exact(inputs, exact, mechanisms)
     inputs = _add_peak_setup(inputs, mechanisms)
+    inputs = check_logged_memory(inputs, (mechanisms or [find_default_mechanism(inputs.job)])[0])
     is_timed = bool(inputs.job or request.params.keys() & {"compute", "step"})
     return _estimate_missing_time(inputs, mechanisms, is_timed)
-
-
-def _require_logged_size(job: Profile | None) -> None:
-    """Ask for the devices of a logged run, since its steps contain their communication."""
-    if job and job.lacks_size and not job.recording.facts:
-        message = f"{job.path} does not say on how many devices it ran"
-        help = (
-            "its steps contain the communication and the passes of that run, so give its devices "
-            'as --layout data=N, or layout="data=N" in Python. For one device, give --layout data=1'
-        )
-        raise make_job_error(message, help=help)
 
 
 def _require_recorded_batch(inputs: Inputs) -> None:
@@ -277,83 +270,10 @@ def _require_recorded_batch(inputs: Inputs) -> None:
         raise make_job_error(message, help=help)
 
 
-def _match_logged_rate(inputs: Inputs) -> Inputs:
-    """Check the given batch against the global batch, or the rate of samples, that a log states.
-
-    A log of 524,000 tokens/s and steps of 1 s has 512 samples of 1,024 tokens in a step. With a batch
-    of 64, the user has to say whether 8 passes or 8 workers account for them. If the accumulation
-    does, the logged step is divided among its passes.
-    """
-    job = inputs.job
-    terms = inputs.terms
-    if not (job and terms.batch):
-        return inputs
-    step_time = median(step.duration for step in job.steps)
-    units = {"samples": 1, "tokens": terms.sequence}
-    if terms.counts_tokens:
-        units = {"tokens": 1}
-    logged = [
-        (rate * step_time / size, rate, unit)
-        for unit, size in units.items()
-        if size
-        for rate in job.logged_rates.get(unit, [])
-    ]
-    stated = 0 if terms.counts_tokens or logged else job.logged_batch
-    if stated > 0:
-        logged = [(stated, stated / step_time, "samples")]
-
-    def is_logged(global_batch: float) -> bool:
-        # The rate may be that of the whole job, of a replica or of a device.
-        return any(
-            math.isclose(samples * parts, global_batch, rel_tol=RATE_TOLERANCE)
-            for samples, _, _ in logged
-            for parts in (1, job.replicas, job.devices)
-        )
-
-    global_batch = terms.global_batch or terms.batch * job.replicas
-    passes = inputs.get_count("accumulation")
-    # With several workers, `compute` is fitted to the logged run, which then has the given passes.
-    is_single = job.logged_workers <= 1
-    if not logged or is_logged(global_batch if is_single else global_batch * passes):
-        return inputs
-    if is_single and is_logged(global_batch * passes):
-        return _divide_among_passes(inputs, job, passes)
-    samples, rate, unit = max(logged)
-    implied = global_batch * passes
-    if stated > 0:
-        raise _explain_other_batch(job, terms.batch, implied)
-    message = (
-        f"{job.path} states {rate:,.0f} {unit}/s, or {samples:,.3g} samples per step. That is "
-        f"{samples / implied:.2g} times the {implied:,g} that the given batch implies on "
-        f"{count(job.devices, 'device')}"
-    )
-    help = (
-        "give the devices of the logged run as --layout data=N, and the passes that each makes in a "
-        "step as -p accumulation=N. If the log leaves out padding, give the mean length as -p sequence=N"
-    )
-    raise make_job_error(message, help=help)
-
-
-def _explain_other_batch(job: Profile, batch: float, implied: float) -> SpnError:
-    """Return the error for a log whose global batch is not the one that the given values imply."""
-    message = (
-        f"{job.path} states a global batch of {job.logged_batch:,g}, but the given values imply "
-        f"{implied:,g} on {count(job.devices, 'device')}"
-    )
-    passes = job.logged_batch / (batch * job.replicas)
-    help = "give the batch of one device and pass, and the devices of the logged run as --layout data=N"
-    if passes.is_integer():
-        help = (
-            f"give -p global_batch={job.logged_batch:.0f} if more workers will share that batch, or "
-            f"-p accumulation={passes:.0f} if each will keep its passes"
-        )
-    return make_job_error(message, help=help)
-
-
 def _read_sources(
     request: Request, sources: Sources, cluster: ClusterSource | None, values: dict[str, Setting]
 ) -> Inputs:
-    """Parse the values and analyse the job. A config.json supplies the size if nothing else does."""
+    """Parse the values and analyse the job. A log or a config.json may supply the size."""
     terms, settings = parse_params(values, request.mechanisms)
     has_server = any(Trait.SERVER in mechanism.traits for mechanism in request.mechanisms)
     shape = sources.shape
@@ -361,9 +281,13 @@ def _read_sources(
         read_inputs, sources, cluster=cluster, has_server=has_server, **request.reader_options
     )
     inputs = read(settings=settings)
-    if inputs.job and inputs.tensor > 1 and (shape or terms.parameters):
+    taken = {*request.params, *list_declared(request.mechanisms) & {"parameters", "dtype"}}
+    implied = logged = list_logged_values(inputs.job, taken, bool(shape))
+    if inputs.job and inputs.tensor > 1 and (shape or terms.parameters or "parameters" in logged):
         # Each device of a tensor-parallel group has only its share of the parameters.
-        values = {"tensor": inputs.tensor} | values
+        implied = logged | {"tensor": inputs.tensor}
+    if implied:
+        values = implied | values
         terms, settings = parse_params(values, request.mechanisms)
         inputs = read(settings=settings)
     if shape:
@@ -378,7 +302,10 @@ def _read_sources(
         inputs = replace(
             inputs, settings=settings, derived=frozenset(derived.keys() - values.keys())
         )
-    return replace(inputs, given_terms=replace(terms, shape=shape), coarse=request.coarse)
+    names = frozenset([*logged, "size"] if "parameters" in logged else logged)
+    return replace(
+        inputs, given_terms=replace(terms, shape=shape), coarse=request.coarse, logged=names
+    )
 
 
 def _require_model_size(shape: Transformer, terms: Terms, values: Params) -> None:
@@ -443,33 +370,6 @@ def _adopt_declared(inputs: Inputs, mechanisms: Sequence[Mechanism]) -> Inputs:
     return inputs
 
 
-def _divide_logged_step(inputs: Inputs) -> Inputs:
-    """Divide a logged step among the passes of the global batch, which it already contains.
-
-    If one device logs 8 s per step with a batch of 4 and a global batch of 32, a pass takes 1 s.
-    For a log of several workers, the fit of ``compute`` finds that time instead.
-    """
-    job = inputs.job
-    global_batch = inputs.terms.global_batch
-    if (
-        not (job and job.logged_workers == 1 and global_batch)
-        or inputs.settings.compute is not None
-    ):
-        return inputs
-    passes = global_batch / inputs.batch
-    if job.recording.batch:  # Its batch is that of a whole step.
-        return inputs
-    return _divide_among_passes(inputs, job, passes)
-
-
-def _divide_among_passes(inputs: Inputs, job: Profile, passes: float) -> Inputs:
-    """Give each pass its share of a logged step, apart from the update and the wait for data."""
-    others = job.average(lambda step: step.update) + list_loader_waits(job, job.steps).mean()
-    timers = {n: replace(run, passes=passes) for n, run in job.timers.items()}
-    inputs = replace(inputs, job=replace(job, timers=timers))
-    return inputs.with_params({"compute": float(job.step_time - others) / passes})
-
-
 def _mark_exact(inputs: Inputs, exact: object, mechanisms: Sequence[Mechanism]) -> Inputs:
     """Mark some inputs as certain, or raise ModelError for a name that is no parameter."""
     names = frozenset(map(str, split_values(exact)))
@@ -525,8 +425,8 @@ def find_missing_time(mechanisms: Sequence[Mechanism], given_names: set[str]) ->
 
 
 def find_default_mechanism(job: Profile | None) -> Mechanism:
-    """Return the traced mechanism, or all-reduce."""
-    return find_mechanism(job.mechanism if job else "all-reduce")
+    """Return the traced mechanism, the one that a log states, or all-reduce."""
+    return find_mechanism((job.stated.mechanism or job.mechanism) if job else "all-reduce")
 
 
 def list_declared(mechanisms: Iterable[Mechanism]) -> set[str]:

@@ -2,7 +2,7 @@
 
 A user can judge a prediction only by knowing what it rests on. Each input therefore has an
 *origin*: measured in a trace or benchmark, estimated from other values, given by the user, fitted
-to measured runs, or assumed. Nothing here changes a prediction.
+to measured runs, taken from a log, or assumed. Nothing here changes a prediction.
 
 The values are read back from the configured models, so the list shows what was simulated. Some are
 then converted to the user's terms. For example, with tensor-parallel groups of 4, the net has 2
@@ -72,7 +72,8 @@ def list_assumptions(
     if job:
         # A log of several workers is fitted as a run of the first mechanism.
         is_fitted_log = job.logged_workers > 1 and "compute" in fitted
-        yield _describe_mechanism(job, plans[0].mechanism.name if is_fitted_log else job.mechanism)
+        logged = job.stated.mechanism or job.mechanism
+        yield _describe_mechanism(job, plans[0].mechanism.name if is_fitted_log else logged)
     is_sharded = any(Trait.SHARDED_OPTIMIZER in plan.mechanism.traits for plan in plans)
     listed = {plan.mechanism: _list_values(inputs, plan, fitted, is_sharded) for plan in plans}
     for name in dict.fromkeys(name for entries in listed.values() for name in entries):
@@ -158,7 +159,7 @@ def _list_values(
         note = "holds all that TCP has in flight"
         listed["switch_buffer"] = Assumption("switch_buffer", "deep", "deep", "assumed", note)
     if _is_one_layer(job, mechanism, parameters):
-        _remove_overlap(listed, "measured" if job and job.lacks_overlap else "assumed")
+        _remove_overlap(listed, "logged" if job and job.stated.lacks_overlap else "assumed")
     if job:
         _restore_traced_values(job, configuration, listed, is_sharded)
         if "bucket" in listed and is_traced_bucket(job, inputs.settings):
@@ -170,6 +171,8 @@ def _list_values(
     listed |= {entry.name: entry for entry in list_terms(inputs, plan.workers)}
     if "compute" in fitted:  # The assumed share of the peak rate was only its starting point.
         listed.pop("mfu", None)
+    for name in listed.keys() & inputs.logged - fitted.keys():
+        listed[name] = replace(listed[name], origin="logged")
     if job:
         listed |= {a.name: a for a in _structural_assumptions(inputs, job, configuration)}
     return listed
@@ -361,6 +364,7 @@ def _remove_overlap(listed: Entries, origin: Origin) -> None:
 
 def _describe_mechanism(job: Profile, name: str) -> Assumption:
     origin: Origin = "measured" if job.shows_mechanism else "assumed"
+    origin = "logged" if name == job.stated.mechanism else origin
     note = f"of the trace, with {count(job.devices, 'worker')}"
     return Assumption("mechanism", name, name, origin, note)
 
@@ -417,7 +421,7 @@ def _structural_assumptions(
             "measured",
             "of collectives beyond transfer time; kept constant",
         )
-    if job.logged_batch and inputs.terms.global_batch is None:
+    if (job.logged_batch or job.logged_passes) and inputs.terms.global_batch is None:
         # Megatron and DeepSpeed are configured by their global batch, so users may expect it to stay.
         note = "with the workers; give -p global_batch=N to keep it"
         yield Assumption("global_batch", "grows", "grows", "assumed", note)
