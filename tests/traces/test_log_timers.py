@@ -77,7 +77,7 @@ def test_timestamps_in_whole_seconds(tmp_path: Path, seconds: float) -> None:
     path.write_text("".join(line.format(*divmod(int(i * seconds), 60), i) for i in range(301)))
     trace = spn.read_trace(path)
     assert trace.duration_ns / 1e9 == pytest.approx([seconds] * 300)
-    assert "whole seconds" in str(trace.problems)
+    assert trace.about["is_averaged"]
 
 
 def read_times(tmp_path: Path, times: str, pattern: str | None) -> Trace:

@@ -234,7 +234,7 @@ MESH = "Building device mesh with parallelism: pp=1, dp_replicate={}, dp_shard=8
         ("world size: 8\nProcess rank: 0, device: cuda:0, n_gpu: 1, distributed training: True", 8, 8),
         ("Process rank: 0, device: cuda:0, n_gpu: 1, distributed training: False", 1, 1),
         ("Not using distributed mode", 1, 1),
-        ("Using 1 GPU", 1, 1),
+        ("num_gpus=1", 1, 1),
     ],
 )  # fmt: skip
 def test_stated_size(read, header, devices, replicas):
@@ -260,7 +260,7 @@ def test_log_without_a_size_is_asked_for_one(read, tmp_path, header):
         ("world size: 8", "world size: 16", (8, 16)),
         ("world size: 8", "WORLD_SIZE=1", (8, 1)),
         ("Using 8 GPUs", "Using 4 GPUs", (8, 4)),
-        ("world size: 8", "Using 16 GPUs", (8, 16)),
+        ("world size: 8", "num_gpus: 16", (8, 16)),
         ("--nnodes=2 --nproc_per_node=8", "--nnodes=4 --nproc_per_node=8", (2, 4)),
         (MESH.format(1, 1), MESH.format(2, 1), (8, 16)),
     ],

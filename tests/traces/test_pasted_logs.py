@@ -25,7 +25,7 @@ def write(tmp_path):
     ["Target: training on 64 GPUs", "Using 64 GPUs for training", "world_size=1\nUsing 64 GPUs"],
 )
 def test_phrase_states_no_size(write, phrase):
-    with pytest.raises(DataError, match="(?s)E0840.*--layout data=N"):
+    with pytest.raises(DataError, match=r"(?s)E0840.*--layout data=N"):
         spn.predict(write([phrase, *STEPS]), params={"size": "1 MB"})
     assert spn.read_profile(write([phrase, LAUNCH, *STEPS])).logged_workers == 8
 
@@ -78,7 +78,7 @@ def test_wrapped_log_is_refused_unless_its_timers_are_whole(write, log, wrap):
 def test_format_overrules_the_refusal_of_cut_lines(write):
     step = "step {} | loss 2.500 | lr 0.00100 | grad norm 2.113 | scale 1024"
     path = write([line for i in range(10, 20) for line in (step.format(i), "step_time 0.25 s")])
-    with pytest.raises(DataError, match="(?s)cut at about 64 columns.*--format log"):
+    with pytest.raises(DataError, match=r"(?s)cut at about 64 columns.*--format log"):
         spn.read_trace(path)
     assert spn.read_profile(path, format="log").step_time == pytest.approx(0.25)
 

@@ -86,6 +86,13 @@ class Window:
             if not self.refill():
                 return ""
 
+    def skip_comma(self, closing: str, container: str) -> None:
+        """Pass the comma after a member, unless its container or the file ends there."""
+        if (after := self.peek()) == ",":
+            self.at += 1
+        elif after not in (closing, ""):
+            raise self.syntax_error(f"expected a comma or the end of the {container}")
+
     def value(self) -> Any:
         """Parse one value. Raise EOFError if truncated, or DataError (E0802) if malformed."""
         while True:
@@ -124,11 +131,7 @@ class Window:
         before = self.text[:at]
         line = self.lines + before.count("\n") + 1
         column = at - before.rfind("\n") if "\n" in before else self.column + at + 1
-        context = (
-            self.text[max(0, at - CONTEXT_LENGTH) : at]
-            + " <here> "
-            + self.text[at : at + CONTEXT_LENGTH]
-        )
+        context = f"{before[-CONTEXT_LENGTH:]} <here> {self.text[at : at + CONTEXT_LENGTH]}"
         return make_error(
             DataError,
             "E0802",
@@ -203,11 +206,7 @@ class Document:
                 return
             batch, window.at = _parse_batch(window.text, window.at, comma=True)
             yield Item(key, batch or [window.value()], True)
-            after = window.peek()
-            if after == ",":
-                window.at += 1
-            elif after not in ("]", ""):
-                raise window.syntax_error("expected a comma or the end of the array")
+            window.skip_comma("]", "array")
         window.at += 1
 
     def _object(self) -> Iterator[Item]:
@@ -227,15 +226,7 @@ class Document:
                 yield from self._array(key)
             else:
                 yield Item(key, window.value(), False)
-            after = window.peek()
-            if after == ",":
-                window.at += 1
-            elif after != "}":
-                raise (
-                    window.syntax_error("expected a comma or the end of the object")
-                    if after
-                    else EOFError()
-                )
+            window.skip_comma("}", "object")
         window.at += 1
 
 

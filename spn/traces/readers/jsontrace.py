@@ -4,7 +4,6 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol
 
-from spn.core.errors import SpnError
 from spn.core.garbage import pause_collection
 from spn.traces.classify import TIMELINE
 from spn.traces.errors import make_content_error
@@ -67,19 +66,14 @@ class ChromeConsumer:
 
     def finish(self, about: JsonObject, source: Source, cut: bool) -> Trace:
         """Build the trace, reporting truncation and nanosecond timestamps as problems."""
+        report = self.events.table.problem
         if self.base_ns:
             about = {**about, "baseTimeNanoseconds": self.base_ns}
-            self.events.table.problem(
-                "file with nanosecond timestamps", "durations are read as nanoseconds too"
-            )
+            report("file with nanosecond timestamps", "durations are read as nanoseconds too")
         if cut:
-            self.events.table.problem(
-                "event cut off at the end of the file", "the writer was stopped"
-            )
+            report("event cut off at the end of the file", "the writer was stopped")
         if source.replaced:
-            self.events.table.problem(
-                "file with invalid UTF-8", f"{source.replaced} characters replaced"
-            )
+            report("file with invalid UTF-8", f"{source.replaced} characters replaced")
         return chrome.trace(self.events, about, source.path, source.sha256)
 
 
@@ -136,7 +130,7 @@ def _read(source: Source) -> Trace:
     if consumer is None and document.empty:
         consumer = ChromeConsumer()
     if consumer is None:
-        raise _not_a_trace_error(source, document, keys)
+        raise make_content_error(f"{source.path} {_describe_other(document, keys)}")
     return consumer.finish(about, source, document.cut)
 
 
@@ -149,23 +143,13 @@ def _consumer(key: str | None, value: Any, elements: bool) -> Consumer | None:
     return None
 
 
-def _not_a_trace_error(source: Source, document: Document, keys: Sequence[str]) -> SpnError:
+def _describe_other(document: Document, keys: Sequence[str]) -> str:
+    """Say what a file holds in place of a trace."""
     if document.cut:
-        message = (
-            f"{source.path} ends in the middle of its JSON, before any trace event: is it cut off?"
-        )
-    elif document.several:
-        message = (
-            f"{source.path} has one JSON value a line (JSON lines), but these are not trace "
-            "events (objects with ph, ts, dur)"
-        )
-    elif keys:
-        listed_keys = ", ".join(sorted(set(keys))[:8])
-        message = (
-            f"{source.path} is JSON, but not a trace: it has no traceEvents (found: {listed_keys})"
-        )
-    else:
-        message = (
-            f"{source.path} is a JSON array, but not of trace events (objects with ph, ts, dur)"
-        )
-    return make_content_error(message)
+        return "ends in the middle of its JSON, before any trace event: is it cut off?"
+    events = "trace events (objects with ph, ts, dur)"
+    if document.several:
+        return f"has one JSON value a line (JSON lines), but these are not {events}"
+    if listed := ", ".join(sorted(set(keys))[:8]):
+        return f"is JSON, but not a trace: it has no traceEvents (found: {listed})"
+    return f"is a JSON array, but not of {events}"

@@ -3,7 +3,6 @@
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cached_property
 from itertools import groupby
 from typing import NamedTuple
 
@@ -104,8 +103,10 @@ class Series:
 
     Attributes
     ----------
-    steps, seconds, paused : ndarray, shape (lines,)
-        The step number, the step time or NaN, and whether a pause was mentioned before the line.
+    steps, gaps, seconds : ndarray, shape (lines,)
+        The step number, the steps since the previous line, and the step time or NaN.
+    paused : ndarray of bool, shape (lines,)
+        Whether the log mentions a pause since the previous line.
     clock : ClockCheck
         What the log's clock says about the stated times.
     passes : int
@@ -120,8 +121,11 @@ class Series:
 
     timer: Timer
     lines: list[Line]
+    positions: Ints
     is_numbered: bool
     steps: Floats
+    gaps: Floats
+    gap: float  # the usual one
     paused: Flags
     seconds: Floats
     clock: ClockCheck = field(default_factory=ClockCheck)
@@ -138,21 +142,6 @@ class Series:
     def first(self) -> Line:
         """The first line."""
         return self.lines[0]
-
-    @cached_property
-    def positions(self) -> Ints:
-        """The position of each line in the log."""
-        return np.array([line.position for line in self.lines])
-
-    @cached_property
-    def gaps(self) -> Floats:
-        """The steps since the previous line."""
-        return np.diff(self.steps, prepend=math.nan)
-
-    @cached_property
-    def gap(self) -> float:
-        """The usual number of steps between two lines."""
-        return float(np.median(np.fmax(self.gaps, 1)))
 
     @property
     def valid(self) -> Flags:
@@ -218,10 +207,12 @@ def _list_steps(timer: Timer, lines: list[Line], pauses: Sequence[int]) -> Serie
     is_numbered = len({line.fields.get("step") for line in lines}) > 1
     distinct = [next(g) for _, g in groupby(lines, lambda x: x.step)] if is_numbered else lines
     steps = np.array([x.step for x in distinct] if is_numbered else range(len(lines)), dtype=float)
-    earlier_pauses = np.searchsorted(pauses, [line.position for line in distinct], "right")
+    gaps = np.diff(steps, prepend=math.nan)
+    gap = float(np.median(np.fmax(gaps, 1)))
+    positions = np.array([line.position for line in distinct])
+    paused = np.diff(np.searchsorted(pauses, positions, "right"), prepend=0) > 0
     seconds = np.array([line.read_seconds() for line in distinct])
-    paused = np.diff(earlier_pauses, prepend=0) > 0
-    series = Series(timer, distinct, is_numbered, steps, paused, seconds)
+    series = Series(timer, distinct, positions, is_numbered, steps, gaps, gap, paused, seconds)
     series.is_averaged = timer.label.is_mean or series.gap > 1
     if 2 * len(distinct) <= len(lines) and not timer.is_known_format:
         series.problems[_REPEATED] = "if these are passes of one step, set -p accumulation=N"

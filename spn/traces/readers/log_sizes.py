@@ -14,14 +14,14 @@ from spn.core.grouping import group_pairs
 
 # The words before a size, in lower case. A `world` is the whole run, whereas `gpus` may be those of
 # a machine. A `group` is at most the run: NCCL has several, and each process of Hugging Face's
-# Trainer says "n_gpu: 1". A `mention` is in free text, and states nothing.
+# Trainer says "n_gpu: 1". A `mention` is in free text, and gives no size.
 _SIZE: Final = re.compile(
     r"\b(?:(?P<data>data.parallel.size)|(?P<nodes>nnodes|num_nodes)|"
     r"(?P<per_node>(?:nproc|gpus).per.node|(?<![a-z] )(?:gpus|devices)(?==\d|: \d))|"
     r"(?P<world>(?<!local.)world.?size|num.processes|rank \d+ of|gpu number(?=:)|member: \d+(?=/)|"
     r"process \d+, total|starting with(?= \d+ processes))|"
     r"(?P<gpus>num_gpus|ngpus?|n_gpus|number of (?:gpus|devices)(?=:))|"
-    r"(?P<mention>(?:on|using)(?= \d+ (?:process|device|gpu)))|(?P<group>nranks|n_gpu)|"
+    r"(?P<mention>(?:training on|using)(?= \d+ (?:process|device|gpu)))|(?P<group>nranks|n_gpu)|"
     # As Megatron prints them; inference engines have parallel sizes of their own.
     r"(?<!expert.)(?:(?P<pipeline>pipe(?:line)?(?:.model)?)|(?P<tensor>(?:tensor.)?model)|"
     r"(?P<context>context)).parallel(?:_size(?= \.{3})| size(?=:)))"
@@ -88,10 +88,10 @@ def describe_run(
     ``is_one_run`` is false if the size changes after the first step.
     """
     ranks = {*timed_ranks, *(s.size for s in statements if s.kind == "rank")}
-    mentioned = max((s.size for s in statements if s.kind == "mention"), default=1)
-    statements = [s for s in statements if s.kind not in ("rank", "mention")]
+    statements = [s for s in statements if s.kind != "rank"]
     sizes = {s.kind: s.size for s in sorted(statements, key=lambda s: s.size)}
-    if mentioned > 1 and _count_devices(sizes) == 1:  # The size may be an option's unused default.
+    # Beside the mention of more, a size of 1 may be the default of an option that was not used.
+    if sizes.pop("mention", 1) > 1 and _count_devices(sizes) == 1:
         sizes = {kind: size for kind, size in sizes.items() if size > 1}
     world = max(_count_devices(sizes), max(ranks) + 1)
     devices = math.prod(sizes.get(kind, 1) for kind in _AXES.values())

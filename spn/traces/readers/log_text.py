@@ -25,7 +25,7 @@ _CONTROL_HINT: Final = re.compile(r"\x1b|\^|\ufffd|\x08|\[[\d;]+m")  # which is 
 # A carriage return as they show it, or the end of a bar that has lost it.
 _REDRAW: Final = re.compile(r"\^M|(?<=[\]])(?=[^\[\]]{0,40}\d%\|)")
 # A launcher's prefix or a timestamp.
-_LINE_START: Final = re.compile(r" *\d+: |\[|\W*(?:[\d/-]{5,10}[ T])?\d\d:\d\d:\d\d")
+_LINE_START: Final = re.compile(r"$| *\d+: |\[|\W*(?:[\d/-]{5,10}[ T])?\d\d:\d\d:\d\d")
 
 
 def clean_lines(lines: Iterable[str]) -> Iterator[str]:
@@ -60,17 +60,13 @@ def refuse_wrapped(source: Source, pattern: re.Pattern[str] | None) -> Iterator[
     width = min(sorted(map(len, texts))[-MIN_BREAKS:], default=0)
     full = [
         (number, line, rest)
-        for number, (line, rest) in enumerate(pairwise(texts), 1)
+        for number, (line, rest) in enumerate(pairwise(texts) if width >= MIN_WIDTH else (), 1)
         if line and len(line) + len(rest.lstrip().partition(" ")[0]) > width - SLACK
     ]
-    cuts = [entry for entry in full if _splits_timer(*entry[1:], pattern)]
+    cuts = [(number, line) for number, line, rest in full if _splits_timer(line, rest, pattern)]
     # A message that follows a long line only now and then is no part of it.
     starts = Counter(_outline_start(line) for _, line, _ in full)
-    if (
-        MIN_WIDTH <= width < MAX_LINE_LENGTH
-        and len(cuts) >= MIN_BREAKS
-        and 2 * len(cuts) > starts[_outline_start(cuts[-1][1])]
-    ):
+    if len(cuts) >= MIN_BREAKS and 2 * len(cuts) > starts[_outline_start(cuts[-1][1])]:
         raise make_content_error(
             f"the lines of {source.path} are cut at about {width} columns, as in line {cuts[0][0]}",
             help="give the original file, which no terminal or mail program has wrapped. If the "
@@ -82,17 +78,19 @@ def refuse_wrapped(source: Source, pattern: re.Pattern[str] | None) -> Iterator[
 def _splits_timer(line: str, rest: str, pattern: re.Pattern[str] | None) -> bool:
     """Return whether two lines give a timer of a step together that they do not give apart."""
 
-    def read(text: str) -> set[tuple[str, ...]]:
+    def read(text: str) -> list[dict[str, str]]:
         timers = match_line(text[:MAX_LINE_LENGTH], pattern)
-        return {
-            (t.name, *f.values()) for t, f in timers if t.label.is_whole and t is not TIMESTAMPS
-        }
+        return [own for timer, own in timers if timer.label.is_whole and timer is not TIMESTAMPS]
 
-    if not rest or _outline_start(line) == _outline_start(rest) or _LINE_START.match(rest):
+    is_own_line = _outline_start(line) == _outline_start(rest) or _LINE_START.match(rest)
+    if is_own_line or any("step" in fields for fields in read(rest)):
         return False
-    apart = read(line) | read(rest)
-    return any(read(line + space + rest) - apart for space in ("", " "))
+    apart = read(line) + read(rest)
+    joined = read(line + rest) + read(f"{line} {rest}")
+    # A unit that runs into the next word is lost, which shows no cut.
+    has_unit = any(fields.get("unit") for fields in read(line))
+    return any(fields not in apart and (fields.get("unit") or not has_unit) for fields in joined)
 
 
 def _outline_start(line: str) -> str:
-    return re.sub(r"[\d\s]+", "0", line[:60])[:8]
+    return re.sub(r"[\d\s]+", "0", line[:60])[:12]

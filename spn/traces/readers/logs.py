@@ -18,8 +18,8 @@ from spn.traces.labels import UNITS, WORK_RATE
 from spn.traces.readers.log_bars import Groups, read_keras_epochs, select_training
 from spn.traces.readers.log_facts import Facts
 from spn.traces.readers.log_formats import (
+    DURATIONS,
     TIMESTAMPS,
-    USER_FIELDS,
     compile_pattern,
     compile_user_pattern,
     match_line,
@@ -147,9 +147,11 @@ def _list_series(groups: Groups, facts: Facts, path: str, *, has_pattern: bool) 
 
 
 def _drop_cut(lines: list[Line]) -> list[Line]:
-    """Leave out the lines that end within their number, as most others show by going on."""
-    name = next((name for name in USER_FIELDS if name in lines[0].fields), "")
-    whole = [x for x in lines if not x.text.rstrip(".,").endswith(x.fields.get(name, "\n"))]
+    """Leave out the lines that end within their time, as most others show by going on."""
+    name = next((name for name in DURATIONS if name in lines[0].fields), "")
+    whole = [
+        x for x in lines if not name or x.text.partition(x.fields.get(name, " "))[2].strip(".,")
+    ]
     return whole if 2 * len(whole) > len(lines) else lines
 
 

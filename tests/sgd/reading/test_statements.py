@@ -6,7 +6,7 @@ import spn
 from tests.sgd.prediction.test_predict import inputs_of, predict
 
 # A ring of n workers takes 2 (n - 1) / n times 100 ms: 100 ms for 2, and 175 ms for 8.
-RING = {"size": "100 MB", "layers": 1, "spread": 0}
+RING = {"size": "100 MB", "layers": 1}
 PASSES = "world_size:2 grad_accum_steps:4"
 MEGATRON = """using world size: 4, data-parallel size: 4
   bf16 ............ True
@@ -70,7 +70,7 @@ def test_nanogpt_divides_its_passes_among_the_workers(write):
 def test_other_workers_need_a_choice_about_the_global_batch(write):
     """A logged step has 4 passes of 200 ms."""
     path = write(PASSES)
-    with pytest.raises(spn.DataError, match="(?s)global batch.*accumulation=1.*accumulation=4"):
+    with pytest.raises(spn.DataError, match=r"(?s)global batch.*accumulation=1.*accumulation=4"):
         time_steps(path, 8)
     assert time_steps(path, 2) == pytest.approx([0.9], rel=0.01)
     assert time_steps(path, 8, accumulation=1) == pytest.approx([0.375], rel=0.02)
@@ -97,7 +97,13 @@ def test_logs_of_two_sizes_keep_their_own_passes(write):
 
 
 def test_plan_keeps_the_logged_global_batch(write):
-    plan = spn.plan(write(PASSES), workers=[8], bandwidth="1 GB/s", params=RING | {"batch": 2})
+    plan = spn.plan(
+        write(PASSES),
+        workers=[8],
+        bandwidth="1 GB/s",
+        params=RING | {"batch": 2, "samples": "1M"},
+        deadline="30 d",
+    )
     assert set(plan["global_batch"]) == {16}
 
 

@@ -12,6 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+import spn
 from spn.core.errors import DataError
 from spn.traces import NO_TIME, Collective, Kind, Layer, read, sound, steps
 from tests.traces.writing import event, field, message, varint, write
@@ -375,7 +376,8 @@ def test_log_ambiguities_are_reported(tmp_path: Path) -> None:
         read(put(tmp_path, "64.0 images/sec\n65.1 images/sec\n"))
     trace = read(put(tmp_path, "step 100: 2.5 ms/step\nstep 200: 2.4 ms/step\n"))
     assert trace.mark_number[trace.step].tolist() == [100, 200]
-    assert [p.what for p in trace.problems] == ["step time logged only every few steps"]
+    assert not trace.problems
+    assert "may be means" in str(spn.fit(trace, "exp").warnings)
 
 
 def test_tf_cnn_benchmarks_prints_the_running_mean_of_one_worker(tmp_path: Path) -> None:

@@ -49,7 +49,7 @@ def test_steps_far_below_a_table_are_found(write):
 
 def test_log_without_steps_is_no_table(write):
     lines = [line.replace("Step:", "sent").replace("Loss:", "size") for line in STEPS]
-    with pytest.raises(DataError, match="(?s)no known format.*--format table"):
+    with pytest.raises(DataError, match=r"(?s)no known format.*--format table"):
         spn.read_trace(write([*WARNING * 2, *lines]))
 
 

@@ -421,7 +421,8 @@ def _structural_assumptions(
             "measured",
             "of collectives beyond transfer time; kept constant",
         )
-    if (job.logged_batch or job.logged_passes) and inputs.terms.global_batch is None:
+    is_chosen = job.logged_passes and "accumulation" in inputs.params.keys() - inputs.logged
+    if (job.logged_batch or job.logged_passes) and not (inputs.terms.global_batch or is_chosen):
         # Megatron and DeepSpeed are configured by their global batch, so users may expect it to stay.
         note = "with the workers; give -p global_batch=N to keep it"
         yield Assumption("global_batch", "grows", "grows", "assumed", note)
