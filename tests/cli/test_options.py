@@ -60,6 +60,7 @@ PRINTED_BY = {
     "traces/readers/log_series": "predict",
     "traces/readers/logs": "predict",
     "traces/readers/registry": "trace",
+    "traces/readers/trainer_state": "predict",
     "viz/diagram": "draw",
     "viz/server": "play watch",
     "viz/tokengame": "play",

@@ -39,8 +39,8 @@ def read_logged_job(
     """Return a profile with the steps of the largest run, and what the files say of its layout."""
     has_layout = bool(groups.degrees)
     table, timers = _separate_runs(trace, table, has_layout=has_layout)
-    steps, warnings = _convert_table(table, warmup)
     about = trace.parts[table.runs[0].part].about
+    steps, warnings = _convert_table(table, warmup, about.get("is_averaged", False))
     workers = _count_logged_workers(trace)
     # A log shows no passes of a pipeline, so its stages count like a tensor-parallel group.
     devices = max(part.about.get("devices_per_worker", 1) for part in trace.parts)
@@ -170,20 +170,23 @@ def _read_stated_size(file: Origin) -> int:
     return devices if file.about.get("states_size", devices > 1) else 0
 
 
-def _convert_table(table: TableSteps, warmup: int | None) -> tuple[list[MeasuredStep], list[Note]]:
+def _convert_table(
+    table: TableSteps, warmup: int | None, is_averaged: bool
+) -> tuple[list[MeasuredStep], list[Note]]:
     """Return the steps of a table. Those that may contain waiting are pooled as one worker's."""
     runs = table.runs
     first = table.runs[0]
     times = first.compute + first.update
     warnings = check_level(times, np.arange(first.skipped + len(times)) + 1) if len(times) else []
-    if not warnings and is_smoothed(times * NS):
+    if not (warnings or is_averaged) and is_smoothed(times * NS):
         warnings.append(
             doubt_recording(
                 "neighbouring step times are nearly equal: if they are running means, the variation "
                 "between steps, and the cost of a barrier, are underestimated"
             )
         )
-    skipped = sum(run.skipped for run in runs)
+    # Nearly every job has a slow first step, which is not worth a warning.
+    skipped = sum(run.skipped for run in runs) if any(run.skipped > 1 for run in runs) else 0
     warnings += map(doubt_recording, table.warnings + report_warmup(skipped, warmup))
     if table.is_local and 1 < len(runs) == len({run.rank for run in runs}):
         labels, alignment_warnings = _align_ranks(runs)

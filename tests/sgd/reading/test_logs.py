@@ -67,7 +67,12 @@ def test_slow_steps_that_recur_are_kept(tmp_path, is_table):
         (path := tmp_path / "steps.csv").write_text(f"step,duration_s\n{rows}")
     trace = spn.read_trace(path)
     assert spn.read_profile(trace).step_time == pytest.approx(np.mean(times[1:]))
-    assert "skipped 1 slow step" in str(spn.read_profile(trace).warnings)
+    assert "skipped" not in str(spn.read_profile(trace).warnings)
+
+
+def test_long_warmup_is_reported(tmp_path):
+    path = write_log(tmp_path, [9.0, 5.0, *[0.2] * 20])
+    assert "skipped 2 slow steps" in str(spn.read_profile(path).warnings)
 
 
 def test_communication_is_not_counted_twice(tmp_path):
