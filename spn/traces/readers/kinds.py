@@ -20,8 +20,8 @@ MAX_NOTE_SHARE = 0.1  # of the lines of a longer one
 
 _SEPARATORS = "\t;|,"
 # Python's logging writes this comma, which separates no cells.
-_MILLISECONDS = re.compile(r"(?<=\d\d:\d\d:\d\d),(?=\d{3}[]:| ](?! ?[mun]?s\b))")
-_MESSAGE = re.compile(r"[A-Za-z]: |^\s*+(?:\S++\s++){4}\S")  # a setting, or five words
+_MILLISECONDS = re.compile(r",(?<=\d\d:\d\d:\d\d,)(?=\d{3}[]:| ](?! ?[mun]?s\b))")
+_MESSAGE = re.compile(r"[A-Za-z]: |^(?=.*[A-Za-z]{3})\s*+(?:\S++\s++){4}\S")  # or five words
 _NAMED_NUMBER = re.compile(r"[a-z][\s:=\"'[]+\d|\d ?/ ?\d", re.IGNORECASE)
 
 
@@ -30,9 +30,12 @@ def is_log(source: Source) -> bool:
 
     It is if it times steps, other than in a few cells, or if too many lines are messages.
     """
-    lines = _MILLISECONDS.sub(".", _sample_text(source)).splitlines()
+    sample = _sample_text(source)
+    if not any(sign in sample for sign in " :=/"):  # as in most large tables
+        return False
+    lines = _MILLISECONDS.sub(".", sample).splitlines()
     lines = [line for line in lines if line.strip() and not line.startswith("#")]
-    rows = max((_find_rows(lines, separator) for separator in _SEPARATORS), key=len)
+    rows = max((_find_rows(lines, s) for s in _SEPARATORS if s in sample), key=len, default=set())
     named = {k for k, line in enumerate(lines) if _NAMED_NUMBER.search(line)}
     if 2 * len(named & rows) <= len(rows) or text.has_column_of_durations(source.head):
         named -= rows
@@ -40,7 +43,7 @@ def is_log(source: Source) -> bool:
         return True
     # What precedes the first value may be a title.
     first = next((k for k, line in enumerate(lines) if _has_value(line)), 0)
-    others = [lines[k] for k in range(first, len(lines)) if k not in rows]
+    others = (lines[k] for k in range(first, len(lines)) if k not in rows)
     messages = sum(not _has_value(line) for line in others if _MESSAGE.search(line))
     return messages > max(MAX_NOTES, MAX_NOTE_SHARE * len(lines))
 
@@ -50,14 +53,10 @@ def _sample_text(source: Source) -> str:
     start = source.head[:HEAD]
     path = source.uncompressed_path
     # A piece could begin within a quoted cell of several lines, or within a character of UTF-16.
-    has_open_quote = any(line.count(b'"') % 2 for line in start.splitlines()[:-1])
-    if (
-        len(source.head) <= 2 * HEAD
-        or has_open_quote
-        or b"\0" in start
-        or not (path and os.path.isfile(path))
-    ):
-        return decode_head(source.head)
+    is_open = b'"' in start and any(line.count(b'"') % 2 for line in start.splitlines()[:-1])
+    is_large = len(source.head) > 2 * HEAD
+    if is_open or b"\0" in start or not (is_large and path and os.path.isfile(path)):
+        return decode_head(source.head[: 4 * HEAD])
     pieces = [start.rpartition(b"\n")[0]]
     stride = (os.path.getsize(path) - HEAD) // PIECES
     with open(path, "rb") as file:
@@ -84,5 +83,8 @@ def _find_rows(lines: Sequence[str], separator: str) -> set[int]:
 
 
 def _has_value(line: str) -> bool:
-    """Detect a number, a duration or a date in a cell of its own."""
-    return any(is_value(cell.strip(' "')) for cell in re.split(rf"[{_SEPARATORS}]|  ", line))
+    """Detect a number, a duration or a date in a cell of its own, or in half of the words."""
+    cells = re.split(rf"[{_SEPARATORS}]|  ", line)
+    words = line.split()
+    is_numeric = 2 * sum(map(is_value, words)) >= len(words)
+    return is_numeric or any(is_value(cell.strip(' "')) for cell in cells)

@@ -90,7 +90,7 @@ def _is_resumed(history: list[Entry], last: Entry) -> bool:
 
 def _describe_batch(state: Entry, last: Entry) -> dict[str, Any]:
     """Return the global batch, if the rate of samples gives a whole multiple of one process's batch."""
-    batch = state.get("train_batch_size") or 0
+    batch = int(state.get("train_batch_size") or 0)
     # The rate counts the samples of all planned steps, even after an early stop.
     samples = last.get("train_samples_per_second", 0) * last["train_runtime"]
     multiple = samples / state["max_steps"] / batch if batch else 0

@@ -67,6 +67,11 @@ def test_table_with_a_bad_row_gets_the_error_of_a_table(write, title, notes):
         spn.read_trace(write([*title, "id,wait_s", *ROWS, "T99,1,2,3", *ROWS, *notes]))
 
 
+def test_numbers_between_blanks_are_a_table(write):
+    rows = [f"{i} train 0.5 0.1 {100 + i}" for i in range(30)]
+    assert len(spn.read_trace(write(["step split loss lr time_ms", *rows]))) == 30
+
+
 def test_cells_may_quote_a_log(write):
     quote = '"It hangs after\nstep 1 took 2 s\nstep 2 took 3 s"'
     rows = [f"{row},{quote if i == 3 else 'ok'}" for i, row in enumerate(ROWS)]
