@@ -7,7 +7,7 @@
   or ``chakra``, ``horovod`` or ``tables`` for the other formats. ``summary`` describes them for ``spn trace``.
 - Recognise how the workers cooperate: ``groups``, ``collectives``, ``pipelines``, ``servers`` and,
   for the dependencies in TensorFlow traces, ``graphs``.
-- Add the measurements of ``spn record``: ``recording``.
+- Add the measurements of ``spn record`` and the settings in a log: ``recording``, ``statements``.
 - Warn about the limits of a recording: ``checks``.
 
 Comments on heuristics name recordings whose results change without them. Most are in

@@ -22,6 +22,7 @@ _COUNT: Final = r"(\d[\d,]*(?:\.\d+)?(?:e\+?\d+)?(?: ?(?:[kmb]|million|billion))
 _SETTINGS: Final = {
     # A log may quote its script or its configuration, as in "5 * 8" or "8 // world_size".
     "accumulation": ("accum", rf"accum(?:ulation.steps|.steps|.grad){_IS}([1-9]\d{{0,4}}(?: \* [1-9]\d?)?)\b(?! *[/*])"),
+    "batches": ("accum", rf"accumulate.grad.batches{_IS}([1-9]\d{{0,4}})\b"),  # Lightning's
     "micro_batch": ("micro", rf"micro.batch.size(?:.per.gpu)?{_IS}([1-9]\d{{0,5}})\b(?! *[/*])"),
     "trainable": ("trainable", rf"(?<!non.)trainable.param(?:eter)?s *[:=] *{_COUNT}|{_COUNT} +trainable params"),
     "per_device": ("param", rf"number of parameters on [^:]*model parallel rank [^:]*: {_COUNT}"),
@@ -103,7 +104,8 @@ class Facts:
     @property
     def accumulation(self) -> int:
         """The passes that the log states last, or else 1."""
-        return math.prod(map(int, self.settings.get("accumulation", ["1"])[-1].split("*")))
+        texts = self.settings.get("accumulation") or self.settings.get("batches", ["1"])
+        return math.prod(map(int, texts[-1].split("*")))
 
     def update(self, position: int, text: str, lower: str) -> None:
         """Take note of the settings on a line, which is also given in `lower` case."""

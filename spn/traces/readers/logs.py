@@ -115,7 +115,7 @@ def read(source: Source, options: Options) -> Trace:
     about["settings"] = dict(facts.settings)
     if chosen.may_time_passes:
         about["settings"].pop("micro_batch", None)
-    elif "accumulation" in facts.settings:
+    elif "accumulation" in facts.settings or chosen.passes > 1:  # Lightning's bar times passes.
         about["all_passes" if chosen.timer.shares_passes else "passes"] = facts.accumulation
     about["is_averaged"] = chosen.is_averaged
     about["excludes_waiting"] = excludes_waiting(breakdowns)

@@ -68,7 +68,7 @@ def test_table_with_a_bad_row_gets_the_error_of_a_table(write, title, notes):
 
 
 def test_numbers_between_blanks_are_a_table(write):
-    rows = [f"{i} train 0.5 0.1 {100 + i}" for i in range(30)]
+    rows = [f"{i} train 0.5 0.1 {100 + i % 3}" for i in range(30)]
     assert len(spn.read_trace(write(["step split loss lr time_ms", *rows]))) == 30
 
 

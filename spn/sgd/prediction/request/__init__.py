@@ -2,4 +2,5 @@
 
 ``read`` converts the arguments and the files to inputs. ``plans`` lists what to simulate, after the
 ``checks``. ``measured`` reads the measured runs, using ``run_tables`` and ``run_speeds``.
+``logged`` adds what a training log states.
 """
