@@ -22,7 +22,7 @@ UNITS = {  # nanoseconds
     )
     for name in names.split()
 }
-UNIT = rf"(?:{'|'.join(name for name in UNITS if name != 'h')})\b"  # after a number
+UNIT = rf"(?:{'|'.join(name for name in UNITS if name != 'h')}|h(?! \d))\b"  # but not in 1h 30m
 # In a log, these further words are more often something else than the unit of a timer.
 CELL_UNITS = UNITS | {
     name: scale * UNITS["min"]

@@ -175,3 +175,45 @@ def test_pattern_that_also_matches_an_evaluation(tmp_path: Path) -> None:
         spn.read_trace(path, pattern="step {step}: {time}", unit="s")
     trace = spn.read_trace(path, pattern="eval step {step}: {time}", unit="s")
     assert set(trace.duration_ns / 1e9) == {0.15}
+
+
+def write_log(tmp_path, lines):
+    (path := tmp_path / "train.log").write_text("\n".join(lines), "utf-8")
+    return path
+
+
+@pytest.mark.parametrize(("title", "message"), [("Training", "Epoch: {}"), ("Epochs", "loss 0.3")])
+def test_bar_of_epochs_is_asked_about(tmp_path, title, message):
+    bar = "{}:  1%|▏ | {}/500 [00:{:02}<15:00,  2.00s/it]\n"
+    path = write_log(
+        tmp_path, (bar.format(title, i, 2 * i) + message.format(i) for i in range(1, 20))
+    )
+    with pytest.raises(spn.DataError, match="count epochs of 2.00 s"):
+        spn.read_trace(path)
+    assert spn.read_profile(path, pattern="{time}{unit}/it").step_time == pytest.approx(2)
+
+
+def list_counted_lines(stride):
+    """Ten lines for each value of the first counter, 4 s apart."""
+    stamps = (f"2026-03-01 10:{4 * k // 60:02}:{4 * k % 60:02},500" for k in range(50))
+    for k, stamp in enumerate(stamps):
+        yield f"{stamp} - INFO - iteration:{k // 10} step:{(k % 10 + 1) * stride}, loss:3.1"
+
+
+def test_inner_counter_that_skips_is_that_of_the_steps(tmp_path):
+    job = spn.read_profile(write_log(tmp_path, list_counted_lines(100)))
+    assert (job.step_time, job.warnings) == (pytest.approx(0.04), ())
+
+
+def test_inner_counter_that_may_be_of_passes_is_asked_about(tmp_path):
+    path = write_log(tmp_path, list_counted_lines(1))
+    with pytest.raises(spn.DataError, match="two counters"):
+        spn.read_trace(path)
+    assert spn.read_profile(path, pattern="step:{step}").step_time == pytest.approx(4)
+    assert spn.read_profile(path, pattern="iteration:{step}").step_time == pytest.approx(40)
+
+
+def test_rounding_of_a_total_is_no_variation(tmp_path):
+    lines = (f"step={10 * k} | loss=3.1 | time={k / 60:.2f}h" for k in range(1, 302))
+    seconds = spn.read_trace(write_log(tmp_path, lines)).duration_ns / 1e9
+    assert seconds == pytest.approx(6, rel=0.01)

@@ -209,7 +209,7 @@ def test_independent_times_are_no_total() -> None:
 
 def test_rising_times_of_a_framework_are_no_total(tmp_path: Path) -> None:
     path = write(tmp_path, lambda i, *_: f"iteration {i} | elapsed time per iteration (ms): {i}00")
-    assert read_steps(path)[0] == pytest.approx(np.arange(1, N + 1) / 10)
+    assert spn.read_trace(path).duration_ns / 1e9 == pytest.approx(np.arange(1, N + 1) / 10)
 
 
 def test_unit_that_contradicts_a_log(tmp_path: Path) -> None:

@@ -25,12 +25,14 @@ from spn.sgd.reading.groups import Groups
 from spn.sgd.reading.statements import count_passes, read_statements
 from spn.traces.readers.log_series import OpenBatch
 from spn.traces.records import MIXED_SIZES, Origin, Trace
+from spn.traces.steps import MIN_SLOWDOWN
 from spn.traces.table_steps import Run, TableSteps, format_sum
 from spn.traces.tables.checks import GROUP_RATIO
 
 # Standard errors by which an offset must raise the correlation of two ranks. The value is a
 # judgement, and high because a false offset would make shared slow steps seem independent.
 MIN_ALIGNMENT = 3.5
+MAX_LEVEL_RATIO = 2  # A judgement: speeds that differ by more are of other settings or runs.
 
 
 def read_logged_job(
@@ -177,6 +179,8 @@ def _convert_table(
     runs = table.runs
     first = table.runs[0]
     times = first.compute + first.update
+    if warmup is None:
+        _require_one_level(times * NS, first.skipped)
     warnings = check_level(times, np.arange(first.skipped + len(times)) + 1) if len(times) else []
     if not (warnings or is_averaged) and is_smoothed(times * NS):
         warnings.append(
@@ -225,6 +229,22 @@ def _count_logged_workers(trace: Trace) -> int:
     """Return the workers that a log or table mentions, or 0 for other traces."""
     counts = [len(np.unique(trace.rank)), *(part.about.get("workers", 1) for part in trace.parts)]
     return max(counts) if trace.is_table() else 0
+
+
+def _require_one_level(times: Floats, skipped: int) -> None:
+    """Raise DataError (E0840) if the steps have two speeds, and their mean is far from both."""
+    if not (start := find_level_change(times)):
+        return
+    before, after = (float(np.median(part)) for part in np.split(times, [start]))
+    fast, slow = sorted((before, after))
+    if slow > MAX_LEVEL_RATIO * fast and MIN_SLOWDOWN * fast < times.mean() < slow / MIN_SLOWDOWN:
+        start += skipped
+        raise make_job_error(
+            f"the first {start:,} step times are about {before:.3g} s, and the later ones {after:.3g} s: "
+            "which are those of the job?",
+            help=f"give --warmup {start} for the later ones, a file without them for the earlier "
+            "ones, or --warmup 0 for their mixture",
+        )
 
 
 def check_level(times: Ints, numbers: Ints) -> list[Note]:

@@ -41,6 +41,7 @@ _PAUSE: Final = re.compile(
     r"(?<![a-z])(?<!\w-)(?:(?:eval|valid|test|predict)[a-z]*|val|sav(?:e|ed|ing)|checkpoint\w*|ckpt)"
     r"(?:(?![-./\w])|\.(?!\w)|[-_/](?:loss|acc|runtime|checkpoint))"
 )
+_EPOCH: Final = re.compile(r"epoch[ :=#[]*(\d{1,9})\b(?![.%])")
 _PAUSE_WORDS: Final = ("val", "test", "predict", "sav", "checkpoint", "ckpt")
 
 
@@ -93,6 +94,8 @@ class Facts:
         The positions of the lines that mention an evaluation or a checkpoint.
     losses : list of int
         The positions of the other lines that mention a loss, and so show that training is going on.
+    epochs : set of int
+        The numbers of the epochs that it mentions.
     """
 
     batch: BatchSize = field(default_factory=BatchSize)
@@ -100,6 +103,7 @@ class Facts:
     settings: dict[str, list[str]] = field(default_factory=lambda: defaultdict(list))
     pauses: list[int] = field(default_factory=list)
     losses: list[int] = field(default_factory=list)
+    epochs: set[int] = field(default_factory=set)
 
     @property
     def accumulation(self) -> int:
@@ -114,6 +118,8 @@ class Facts:
         for name, (word, pattern) in _SETTINGS.items():
             for match in re.finditer(pattern, lower) if word in lower else ():
                 self.settings[name].append("".join(match.groups("")))
+        if "epoch" in lower:
+            self.epochs.update(map(int, _EPOCH.findall(lower)))
         self.sizes += find_statements(position, lower)
 
     def note_activity(self, position: int, lower: str, is_bar: bool) -> None:

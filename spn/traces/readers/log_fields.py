@@ -50,11 +50,15 @@ def _split_gap(key: str, gap: str, has_next: bool) -> tuple[str, Label, str]:
     if suffix:
         if not key and (following := re.match(r"( [a-zA-Z]+)+(?= ?[,|;]|$)", rest)):
             key = following[0].strip()  # as in "122 ms forward"
-        words = key + " " + re.sub(r"(?i)min\b", "minutes", suffix[0])
+        words = key + " " + re.sub(r"(?i)\b(min|h)\b", _spell_unit, suffix[0])
     elif re.match(r"[^\W\d]|%|/\D", gap):
         words = ""  # An unknown unit, as in "time 2.05m", must not be read as seconds.
     label = parse_label(words)
     return key or label.role.name.lower(), label, _extract_key(rest)
+
+
+def _spell_unit(match: re.Match[str]) -> str:
+    return "hours" if match[0].lower() == "h" else "minutes"
 
 
 def _extract_key(text: str) -> str:

@@ -93,6 +93,12 @@ FORMATS: Final = (
         "| mfu",
     ),
     LogFormat(
+        Timer("Darknet"),
+        "47: 360.56, 362.49 avg loss, 0.000100 rate, 0.555646 seconds, 2256 images",
+        r"(?<!\S){step}: .* avg.* rate, {time} {unit}, \d+ images",
+        " rate, ",
+    ),
+    LogFormat(
         Timer("tf_cnn_benchmarks", is_cumulative_rate=True),
         "10\timages/sec: 215.3 +/- 0.4 (jitter = 1.1)\t7.880",
         r"\b{step}\s+images/sec: {samples} \+/-",

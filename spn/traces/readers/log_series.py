@@ -1,9 +1,10 @@
 """Step times from the lines of one timer of a log, and the choice among several timers."""
 
 import math
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import groupby
+from itertools import groupby, pairwise
 from typing import NamedTuple
 
 import numpy as np
@@ -37,6 +38,7 @@ from spn.traces.timestamps import (
 PATTERN_HELP = 'give a --pattern such as "step {step} took {time}{unit}"'
 MAX_LISTED = 8
 _MEAN_ROUNDING = 1e-3  # seconds, to which timm and PyTorch's examples print a running mean
+_TITLED_EPOCHS = re.compile(r"(?i)\bepochs?\W*\d+%\|")  # without the number of one
 _PER_DEVICE = "batch size that may be per device, read as global"
 _PAUSED = "time that includes an evaluation or a checkpoint, left out"
 _RISING = "time that keeps rising, read as a running total"
@@ -113,8 +115,10 @@ class Series:
         The counts of the line's counter in one step.
     is_total, may_be_clock : bool
         Whether the times were read as a running total, and whether they might be one or not.
-    is_averaged : bool
-        Whether the times may be means of several steps.
+    is_averaged, may_count_epochs : bool
+        Whether the times may be means of several steps, and whether they may be those of epochs.
+    has_inner_counter : bool
+        Whether a second counter numbers the lines of each step, which may be passes or the real steps.
     problems : dict
         Warnings, each with an example.
     """
@@ -133,6 +137,8 @@ class Series:
     is_total: bool = False
     may_be_clock: bool = False
     is_averaged: bool = False
+    may_count_epochs: bool = False
+    has_inner_counter: bool = False
     problems: dict[str, str] = field(default_factory=dict)
 
     def __str__(self) -> str:
@@ -164,6 +170,11 @@ class Series:
         return self.clock.seconds is not None and (self.is_numbered or self.timer.prints_every_step)
 
     @property
+    def has_open_counter(self) -> bool:
+        """Whether it is unknown what the lines count, which no clock can settle."""
+        return self.may_count_epochs or self.has_inner_counter
+
+    @property
     def may_time_passes(self) -> bool:
         """Whether the lines show that they may each time only one pass of a step."""
         return _REPEATED in self.problems or _TWO_COUNTERS in self.problems
@@ -187,19 +198,44 @@ class Series:
 
 def read_series(timer: Timer, lines: list[Line], facts: Facts) -> Series:
     """Derive the step times from the lines of one timer and rank, and compare them with the clock."""
+    advance = 0.0 if timer.is_known_format or timer.is_pattern else _measure_inner_counter(lines)
+    if advance > 1:  # Nobody logs every tenth pass of a step, so the first counter is of epochs.
+        lines = [_count_by_last(line) for line in lines]
     series = _list_steps(timer, lines, facts.pauses)
+    series.has_inner_counter = advance == 1
     clock, resolution = _read_clock(series)
     if np.isnan(series.seconds).all():
         series.seconds = _time_by_clock(series, clock) if series.is_numbered else series.seconds
     elif "clock" in series.first.fields:  # A bar's rate includes an evaluation that has just ended.
         series.seconds = _drop_pauses(series.seconds, series.paused)
+        # Buffered messages can lag behind a bar, so half as many epochs as steps suffice.
+        keeps_pace = len(facts.epochs) > max(2, series.count_steps() / 2)
+        series.may_count_epochs = keeps_pace or bool(_TITLED_EPOCHS.search(series.first.text))
     else:
         _divide_sums(series)
         _drop_stated_pauses(series)
     _check_clock(series, clock, resolution, facts.accumulation)
     _check_batch(series)
-    _check_counters(series)
+    if not advance:
+        _check_counters(series)
     return series
+
+
+def _measure_inner_counter(lines: Sequence[Line]) -> float:
+    """Return by how much a later counter usually advances while the first stands still, or 0."""
+    pairs = [pair for pair in pairwise(lines) if pair[0].step == pair[1].step]
+    if 2 * len(pairs) < len(lines) or not pairs:
+        return 0.0
+    return float(np.median([_count_by_last(b).step - _count_by_last(a).step for a, b in pairs]))
+
+
+def _count_by_last(line: Line) -> Line:
+    """Return the line with its last counter as the step, as in "iteration:1 step:200/1044"."""
+    if not (numbers := STEP_NUMBER.findall(line.text)):
+        return line
+    return line._replace(
+        step=parse_number(numbers[-1]), fields={**line.fields, "step": numbers[-1]}
+    )
 
 
 def _list_steps(timer: Timer, lines: list[Line], pauses: Sequence[int]) -> Series:
@@ -267,6 +303,19 @@ def _divide_sums(series: Series) -> None:
     if series.is_total:
         totals = values * series.steps if timer.is_cumulative_rate else values
         series.seconds = differentiate_total(totals, series.steps)
+        # The rounding of a total such as 0.07h would otherwise pass for variation between steps.
+        tick = _find_tick(series)
+        if series.is_numbered and series.median * series.gap < MIN_SPAN * tick:
+            series.seconds = tick * _time_by_clock(series, np.round(totals / tick))
+
+
+def _find_tick(series: Series) -> float:
+    """Return the seconds to which the lines round their time, or 0 if they state a rate."""
+    texts = [line.fields.get("total") or line.fields.get("time", "") for line in series.lines]
+    if not all(re.fullmatch(r"[\d,.]+", text) for text in texts):
+        return 0.0
+    decimals = max(len(text.partition(".")[2]) for text in texts)
+    return 10.0**-decimals * UNITS.get(series.first.fields["unit"].lower() or "s", 0) / 1e9
 
 
 def _drop_pauses(seconds: Floats, paused: Flags) -> Floats:
@@ -333,6 +382,17 @@ def find_question(series: Series) -> str:
             "each epoch's time includes its validation: give a log with the progress bar or without "
             'validation, or, if the validation is short, --pattern "{time}{unit}/step"'
         )
+    if series.may_count_epochs:
+        return (
+            f"the bar seems to count epochs of {format_time(series.median)}: divide that by the steps "
+            "of an epoch, and give it as --measured WORKERS=TIME. If it counts steps, give "
+            f'--pattern "{"{rate}it/s" if "rate" in fields else "{time}{unit}/it"}"'
+        )
+    if series.has_inner_counter:
+        return (
+            "the lines have two counters: give a --pattern with {step} at the one that counts the "
+            'steps of the optimizer, and with any time, as in "iter {step}.*time {time}{unit}"'
+        )
     if series.may_be_clock and not series.is_confirmed:
         return (
             "the time keeps rising: give a --pattern with {total} if it is a running clock, or "
@@ -381,7 +441,7 @@ def choose_series(candidates: Sequence[Series], path: str, name: str | None) -> 
     readings = list({s.timer: s for s in by_duration}.values())
     best = [s for s in readings if s.timer.name == name] if name else _select_plausible(readings)
     is_named = bool(name) or any(s.timer.is_pattern for s in best)
-    if best and not is_named and all(s.is_overruled for s in best):
+    if best and not is_named and all(s.is_overruled and not s.has_open_counter for s in best):
         # The clock answers every question, so the timers need not agree.
         chosen = min(best, key=lambda s: abs(math.log(s.clock.stated / s.clock.elapsed)))
     elif best and all(s.agrees(best[0]) for s in best):
@@ -417,7 +477,7 @@ def _select_plausible(readings: Sequence[Series]) -> list[Series]:
         )
 
     def rank(s: Series) -> tuple[bool, int, bool, bool]:
-        is_open = bool(find_question(s)) and not s.is_overruled
+        is_open = s.has_open_counter or (bool(find_question(s)) and not s.is_overruled)
         return is_open, s.timer.order, not s.is_confirmed, s.is_overruled
 
     ranks = {s: rank(s) for s in readings if is_whole(s)}

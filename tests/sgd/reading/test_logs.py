@@ -141,7 +141,9 @@ def test_change_of_level_names_the_warmup(tmp_path, is_table):
     path = write_log(tmp_path, times)
     if is_table:
         (path := tmp_path / "steps.csv").write_text("\n".join(["duration_s", *map(str, times)]))
-    warnings = str(spn.read_profile(path).warnings)
+    with pytest.raises(spn.DataError, match=r"which are those of the job\?\n.*--warmup 40"):
+        spn.read_profile(path)
+    warnings = str(spn.read_profile(path, warmup=1).warnings)
     assert "at step 41" in warnings
     assert "--warmup 40" in warnings
     steady = spn.read_profile(path, warmup=40, layout="data=1")
