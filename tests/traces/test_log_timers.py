@@ -188,7 +188,7 @@ def test_bar_of_epochs_is_asked_about(tmp_path, title, message):
     path = write_log(
         tmp_path, (bar.format(title, i, 2 * i) + message.format(i) for i in range(1, 20))
     )
-    with pytest.raises(spn.DataError, match="count epochs of 2.00 s"):
+    with pytest.raises(spn.DataError, match=r"count epochs of 2\.00 s"):
         spn.read_trace(path)
     assert spn.read_profile(path, pattern="{time}{unit}/it").step_time == pytest.approx(2)
 
