@@ -233,6 +233,7 @@ class TableCommand(TraceCommand):
     where: Annotated[list[str] | None, option("Read only rows such as Agent=A1.", "CONDITION")] = (
         None
     )
+    rows: Annotated[str | None, option("Read only these lines, such as 2:41.", "FIRST:LAST")] = None
     counts: Annotated[str | None, option("Column that says how often a row occurred.", "NAME")] = (
         None
     )
@@ -243,7 +244,9 @@ class TableCommand(TraceCommand):
     sheet: Annotated[str | None, option("Sheet of a workbook.", "NAME")] = None
 
     def reader_options(self) -> dict[str, Any]:
-        options = super().reader_options() | self.values("counts", "dates", "decimal", "sheet")
+        options = super().reader_options() | self.values(
+            "rows", "counts", "dates", "decimal", "sheet"
+        )
         return options | ({"where": " and ".join(self.where)} if self.where else {})
 
 

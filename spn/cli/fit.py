@@ -30,7 +30,7 @@ from spn.traces.fitting.inputs import (
 )
 from spn.traces.fitting.options import RANKED_FAMILIES
 from spn.traces.fitting.resample import select_fitted
-from spn.traces.records import Trace
+from spn.traces.records import ZERO_DURATION, Trace
 from spn.traces.statistics import duration_statistics, statistics_table
 from spn.traces.steps import PHASES, steps
 from spn.traces.tables.buckets import BucketsError
@@ -119,7 +119,8 @@ class FitDurations(TableCommand):
         require_durations(trace)
         flags = [self.typed[n] for n in (*FIT_OPTIONS, "bootstrap", "plot") if n in self.typed]
         is_single = has_one_duration(trace)
-        is_chosen = len(trace.operations) > 1 or self.typed.keys() & {"column", "where", "counts"}
+        selections = self.typed.keys() & {"column", "where", "rows", "counts"}
+        is_chosen = len(trace.operations) > 1 or selections
         if not flags and not (is_single and is_chosen):
             return trace
         if not is_single:
@@ -179,7 +180,9 @@ class FitDurations(TableCommand):
             print_json(trace.to_dict() | {"phases": phases})
             return Code.OK
         for problem in trace.problems:
-            print_note(str(problem))
+            if not (trace.is_table() and problem.what == ZERO_DURATION):  # These are counted.
+                print_note(str(problem))
+        size = sum(row["count"] for row in operations) if trace.is_table() else len(trace)
         name, what = (
             (operations[0]["name"], "it")
             if len(operations) == 1 and not phases
@@ -187,7 +190,7 @@ class FitDurations(TableCommand):
         )
         print_blocks(
             [
-                f"{trace.origin.path}: {trace.origin.format}, {count(len(trace), 'record')} of {count(len(operations), 'operation')}",
+                f"{trace.origin.path}: {trace.origin.format}, {count(size, 'record')} of {count(len(operations), 'operation')}",
                 *([statistics_table(phases, "phase", "per training step:")] if phases else []),
                 statistics_table(operations, "operation", "operations by total time:").head(
                     None if self.verbose else MAX_OPERATIONS

@@ -223,7 +223,10 @@ class Trace(Tabular):
             # The names in a table need not be those of training: "push" may be a git event.
             has_kind = mask.any() and not self.is_table()
             kind = Kind(int(self.kind[mask][0])).name.lower() if has_kind else ""
-            records.append(duration_statistics(name, self.duration_ns[mask]) | {"kind": kind})
+            # In a table, 0 is a measurement. A profiler also writes it for a point in time.
+            zeros = len(self.zeros.get(name, ())) if self.is_table() else 0
+            durations = np.pad(self.duration_ns[mask], (0, zeros))
+            records.append(duration_statistics(name, durations) | {"kind": kind})
         return sorted(records, key=lambda r: (-r["total"], r["name"]))
 
     def to_table(self) -> Table:

@@ -20,21 +20,14 @@ from spn.traces.steps import PHASES, members, steps
 from spn.traces.tables.buckets import refuse_buckets
 from spn.traces.tables.cells import parse_durations
 from spn.traces.tables.censoring import (
-    find_states,
-    holds_flags,
     names_state,
     require_complete,
     require_finished,
     require_no_limit,
 )
-from spn.traces.tables.checks import (
-    CENSORED,
-    check_counts,
-    is_count_column,
-    is_weight,
-    report_groups,
-)
+from spn.traces.tables.checks import COUNT, WEIGHT, check_counts, report_groups
 from spn.traces.tables.columns import RATE, Column, find_column, find_scale, has_operation_column
+from spn.traces.tables.footer import select_data
 from spn.traces.tables.meaning import Meaning, Reading
 from spn.traces.tables.notation import Content
 from spn.traces.tables.records import shuffle_counted
@@ -64,7 +57,7 @@ def read_rows(
     warn : callable, optional
         Receives a message for each row that is left out and each doubtful column.
     **options : str
-        ``where``, ``counts``, ``dates``, ``decimal`` and ``sheet``, as for :func:`spn.traces.read`.
+        The options of :func:`spn.traces.read` for tables, such as ``where`` and ``rows``.
         ``censored=0`` says that durations which seem to be cut short are complete.
 
     Returns
@@ -90,7 +83,7 @@ def read_rows(
 
         sheet = open_sheet(source, options, report)
         refuse_buckets(sheet)
-        sample = Sample(select_rows(sheet))
+        sample = Sample(select_rows(select_data(sheet)))
         if sample.sheet.titles and not has_operation_column(sample.header):
             if mark is not None:
                 message = f"mark has no effect: each line of {source.path} is a step"
@@ -136,8 +129,7 @@ def _read_table(sample: Sample) -> dict[str, Ints]:
     if not (sheet.sample_size and columns):
         help = "a line for each step, a column for each operation"
         raise make_error(DataError, "E0803", f"{sheet.path} holds no recorded step", help=help)
-    states = find_states(sample, Meaning(Reading.CELLS, tuple(columns)), None)
-    loaded = load_columns(sheet, columns + counts + states)
+    loaded = load_columns(sheet, columns + counts)
     # The unit is meant for the columns without one. If there are none, it must agree.
     is_mixed = any(c.scale is None for c in columns)
     durations = {}
@@ -152,8 +144,7 @@ def _read_table(sample: Sample) -> dict[str, Ints]:
         durations[column] = times
         meaning = Meaning(Reading.CELLS, (column,))
         own = Times(np.arange(len(times)), times[:, None])
-        for state in states:
-            require_finished(loaded[state], meaning, own, np.zeros(len(times), dtype=bool))
+        require_finished(sample, meaning, own)
         require_no_limit(sample, meaning, own, slice(None))
     _check_columns(sample, durations)
     order = shuffle_counted(loaded[counts[0]]) if counts else slice(None)
@@ -163,9 +154,10 @@ def _read_table(sample: Sample) -> dict[str, Ints]:
 def _holds_durations(sample: Sample, column: Column) -> bool:
     is_label = column == sample.rank or is_index(column.text) or sample.has_timestamps(column)
     is_text = sample.contents[column] is Content.TEXT and not column.scale
-    is_count = sample.sheet.options.get("counts") == "1" and is_count_column(column)
+    is_count = sample.sheet.options.get("counts") == "1" and COUNT.fullmatch(column.text)
+    # A column such as timeout may also be a duration.
     is_state = names_state(column) and (
-        not CENSORED.fullmatch(column.text) or holds_flags(column, set(sample.texts[column]))
+        "stat" in column.text.lower() or {*sample.texts[column]} <= {"0", "1", ""}
     )
     return not (is_label or is_text or is_count or is_state or RATE.search(column.text))
 
@@ -174,16 +166,12 @@ def _check_columns(sample: Sample, durations: Mapping[Column, Ints]) -> None:
     """Report columns that make the rows unequal: weights, clocks, and groups that differ."""
     report = sample.sheet.report
     for column in sample.header:
-        if is_weight(column):
+        if WEIGHT.fullmatch(column.text):
             report("column of weights, ignored", column.text)
         elif column in durations and not names_duration(column) and sample.is_rising(column):
             report("column that keeps rising like a running total, read as durations", column.base)
     # Beside columns with units, those without are labels such as a batch size.
     timed = [times for column, times in durations.items() if column.scale]
-    labels = {
-        c: texts
-        for c, texts in sample.texts.items()
-        if c not in durations or (timed and c.scale is None)
-    }
+    labels = [c for c in sample.header if timed or c not in durations]
     seconds = np.sum(timed or list(durations.values()), axis=0) / 1e9
-    report_groups(labels, seconds[: sample.sheet.sample_size], sample.rank, report)
+    report_groups(sample, labels, seconds[: sample.sheet.sample_size])

@@ -71,7 +71,7 @@ def read_table_steps(trace: Trace, warmup: int | None = None) -> TableSteps | No
     has_timeline = trace.timed().any() or (trace.mark_duration_ns > 0).any()
     if not totals or (has_timeline and not (trace.is_table() and has_row_per_step)):
         return None
-    names, warnings = _choose_operations(totals)
+    names = _choose_operations(totals)
     if not names:
         return None
     _reject_nesting(totals, names, trace.path)
@@ -85,12 +85,14 @@ def read_table_steps(trace: Trace, warmup: int | None = None) -> TableSteps | No
         for part, rank in np.unique([trace.part[main], trace.rank[main]], axis=1).T.tolist()
     ]
     steps = sum(len(run.number) + run.skipped for run in runs)
-    if len(totals) > 1 and totals.keys() != {"compute", "update"}:
-        unused = [name for name in totals if name not in names]
-        warnings.append(
-            f"a step is taken to be {format_sum(names)}"
-            + (f", without {shorten(join_names(unused), MAX_LISTED)}" if unused else "")
-        )
+    warnings = []
+    unused = [name for name in totals if name not in names]
+    is_known = all(is_step_time(name) or by_name(name) is not Kind.OTHER for name in names)
+    if len(totals) == 1 and not (names == ["compute"] or is_step_time(names[0])):
+        warnings.append(f"{names[0]!r} is taken to be the time of a whole step")
+    elif not is_known or (unused and is_local):
+        without = f", without {shorten(join_names(unused), MAX_LISTED)}" if unused else ""
+        warnings.append(f"a step is taken to be {format_sum(names)}{without}")
     rest = max(filter(is_step_time, totals), key=totals.__getitem__, default="")
     rest_ns = 2 * totals.get(rest, 0) - sum(totals.values())
     if is_local and rest not in names and rest_ns > CLOCK_TOLERANCE * totals.get(rest, np.inf):
@@ -156,12 +158,10 @@ def _reject_nesting(totals: dict[str, int], names: list[str], path: str) -> None
     raise make_error(DataError, "E0805", message, help=help)
 
 
-def _choose_operations(totals: dict[str, int]) -> tuple[list[str], list[str]]:
-    """Return the operations that add up to a step, given their total times, and any warning."""
+def _choose_operations(totals: dict[str, int]) -> list[str]:
+    """Return the operations that add up to a step, given their total times."""
     if len(totals) == 1:
-        (name,) = totals
-        is_known = name == "compute" or is_step_time(name)
-        return [name], [] if is_known else [f"{name!r} is taken to be the time of a whole step"]
+        return [*totals]
     computing = sum(total for name, total in totals.items() if by_name(name) is Kind.COMPUTE)
     # Beside a longer forward and backward pass, "step" is that of the optimizer.
     whole = [
@@ -175,9 +175,9 @@ def _choose_operations(totals: dict[str, int]) -> tuple[list[str], list[str]]:
         if by_name(name) in (Kind.COMMUNICATION, Kind.WAIT) and not _INPUT.search(name)
     ]
     if whole and "compute" not in totals and not (computing and remote):
-        return [max(whole, key=totals.__getitem__)], []
+        return [max(whole, key=totals.__getitem__)]
     phases = [n for n in totals if n not in whole + remote and not _EVALUATION.search(n)]
-    return phases if computing else [], []
+    return phases if computing else []
 
 
 def _add_up(trace: Trace, own: Flags, main: Flags, names: list[str], warmup: int | None) -> Run:

@@ -22,6 +22,8 @@ SOLVING = "solve compare sensitivity test"
 PRINTED_BY = {
     "simulation/job_table": "simulate",
     "core/outputs.py": "solve simulate compare sensitivity states draw play export prove trace fit predict plan",
+    "traces/tables/checks": "trace fit",
+    "traces/tables/times": "trace fit",
     "sgd/planning": "plan",
     "": " ".join(COMMANDS),
     "recorder": "record",

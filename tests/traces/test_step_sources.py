@@ -87,15 +87,15 @@ MEANS: dict[str, tuple[str, Line, int, str]] = {
     "Keras": ("", lambda i, t, _: f"Epoch {i // 20}/6\n20/20 ━━━━ {20 * t:.0f}s {t * 1000:.0f}ms/step", 20, ""),
     "bar without a total": ("", lambda i, t, c: f"{i}it [{int(c) // 60:02}:{int(c) % 60:02}, {1 / t:.3f}it/s]", 5, ""),
     "running mean": ("step,ms", lambda i, _, c: f"{i},{1000 * c / i}", 1, "running means"),
-    "counter beside _step": ("_step,train/step,elapsed_s", lambda i, _, c: f"{i // 4},{i},{c}", 4, "steps apart"),
-    "batch size beside": ("step,batch,elapsed_s", lambda i, _, c: f"{i},{24 + i * i % 7},{c}", 1, "running total"),
-    "coarse clock": ("step,elapsed_s", lambda i, _, c: f"{i},{c // 3 * 3}", 1, "running total"),
+    "counter beside _step": ("_step,train/step,elapsed_s", lambda i, _, c: f"{i // 4},{i},{c}", 4, ""),
+    "batch size beside": ("step,batch,elapsed_s", lambda i, _, c: f"{i},{24 + i * i % 7},{c}", 1, ""),
+    "coarse clock": ("step,elapsed_s", lambda i, _, c: f"{i},{c // 3 * 3}", 1, ""),
     "total in a known format": ("", lambda i, _, c: f"iter {i}: loss 2.3, time {c:.3f}s, mfu 9%", 1, "running total"),
     "clock that starts again": ("step,start_s,end_s", lambda i, t, c: f"{i % 60},{c % 60},{c % 60 + t}", 1, ""),
     "resumed": ("timestamp,step,step_time_s", lambda i, t, c: f"{UNIX + c + 600 * (i > 50)},{i - (i > 50)},{t}", 1, ""),
     "evaluation between": ("", lambda i, t, _: f"step {i} | train loss 2 | time {t} s\nstep {i} | val loss 2 | time 0.10 s", 1, ""),
-    "evaluation rows": ("step,split,time_s", lambda i, t, _: f"{i},train,{t}\n{i},val,0.1", 1, "without val"),
-    "phases in any column": ("section,time_s", lambda i, t, _: f"forward,{t / 3}\nbackward,{2 * t / 3}", 1, "forward + backward"),
+    "evaluation rows": ("step,split,time_s", lambda i, t, _: f"{i},train,{t}\n{i},val,0.1", 1, ""),
+    "phases in any column": ("section,time_s", lambda i, t, _: f"forward,{t / 3}\nbackward,{2 * t / 3}", 1, ""),
     "optimizer beside": ("", lambda i, t, _: f"iter {i} | total {t * 1000:.1f} ms | opt step time 43.1 ms", 1, ""),
 }  # fmt: skip
 
@@ -247,7 +247,7 @@ def test_phases_are_added_up(
 @pytest.mark.parametrize(
     ("rows", "share", "warning"),
     [
-        ({"forward": 0.3, "backward": 0.6, "step": 0.1, "total": 1}, 1, "taken to be total"),
+        ({"forward": 0.3, "backward": 0.6, "step": 0.1, "total": 1}, 1, ""),
         ({"data": 0.3, "compute": 0.7, "step": 1}, 1, "data + compute, without step"),
         ({"compute": 0.7, "allreduce": 0.1, "step": 1}, 0.7, "in no other operation"),
     ],

@@ -76,13 +76,9 @@ def fit_censored(x: Floats, cut: Flags, options: FitOptions, warnings: list[str]
         doubts = _check_named_mixture(chosen, *prepared)
     if chosen.distribution is None:
         raise make_unfitted_error(chosen)
-    share = (
-        f"{int(cut.sum())} of {len(x)} durations are censored and count only as lower bounds; no "
-        "p-values"
-    )
     fitted = replace(
         build_fit(chosen, len(x), reason, candidates, options),
-        warnings=(*warnings, share, *doubts),
+        warnings=(*warnings, *doubts),
         censored=int(cut.sum()),
     )
     # If most of it comes from the fit itself, the Kaplan-Meier distribution is no standard.

@@ -63,11 +63,11 @@ def clean(durations: Sequence[float] | Floats, censored: Censoring, zeros: str) 
             "E0810",
             "there are no durations to fit" if len(x) == 0 else f"all {len(x)} durations are zero",
         )
-    if cut is not None and cut.all():
+    if cut is not None and cut[positive].all():
         raise make_error(
             DataError,
             "E0810",
-            f"all {len(x)} durations are censored: there is nothing to fit",
+            f"all {len(x)} durations are censored{'' if cut.all() else ' or 0'}: there is nothing to fit",
             help="record complete ones",
         )
     # A duration that is censored at 0 says nothing.
@@ -86,7 +86,7 @@ def clean(durations: Sequence[float] | Floats, censored: Censoring, zeros: str) 
         cut=chosen,
         zeros=n_zeros,
         keeps_zeros=zeros == "mass",
-        warnings=_zero_warnings(n_zeros, len(x), zeros),
+        warnings=(_describe_zeros(n_zeros, len(x)),) if n_zeros and zeros == "mass" else (),
     )
 
 
@@ -166,14 +166,10 @@ def validate_censoring(censored: Censoring, durations: Sequence[float] | Floats)
     return cut if cut.any() else None
 
 
-def _zero_warnings(zeros: int, n: int, treatment: str) -> tuple[str, ...]:
-    if zeros == 0:
-        return ()
-    if treatment == "drop":
-        return (f"{zeros} of {n} durations are 0 and were left out, as requested",)
+def _describe_zeros(zeros: int, n: int) -> str:
     return (
         f"{zeros} of {n} durations are 0: a constant of 0 with probability {zeros / n:.3g}; "
-        "setting zeros to drop leaves them out",
+        "setting zeros to drop leaves them out"
     )
 
 

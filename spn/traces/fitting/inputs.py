@@ -24,13 +24,14 @@ from spn.traces.records import ENTRIES_PER_PART, NO_END, ZERO_DURATION, Kind, Tr
 from spn.traces.steps import PHASES, steps, unknown_operation
 from spn.traces.table import Table
 from spn.traces.table_steps import format_sum, read_table_steps
-from spn.traces.tables.censoring import list_unfinished, names_state
-from spn.traces.tables.checks import is_count_column
+from spn.traces.tables.censoring import holds_states, names_state
+from spn.traces.tables.checks import COUNT
 from spn.traces.tables.columns import Column, find_scale, match_columns, parse_column, parse_header
 from spn.traces.tables.frames import open_frame
 from spn.traces.tables.limits import find_limit
 from spn.traces.tables.records import build_trace
-from spn.traces.tables.roles import names_instant
+from spn.traces.tables.roles import is_in_order, names_duration, names_instant
+from spn.traces.tables.sheet import EXAMINED_ROWS
 
 # Seconds. A phase accumulates the nanosecond rounding of several records.
 RESOLUTION = 4e-9
@@ -132,7 +133,7 @@ def _select_records(
             censored = np.insert(censored, places, True)
             entries = np.insert(entries, places, added)
             problems.append(
-                f"{count(len(added), 'row')} without an end, censored at the last timestamp"
+                f"{count(len(added), 'unfinished row')} without an end, censored at the last timestamp"
             )
     if name is None and trace.about.get("is_named") and entries is not None:
         label = trace.about["matched"]
@@ -205,7 +206,7 @@ def _select_from_frame(frame: Any, name: str | None, options: Options) -> Select
         scale = find_scale(column, options, _FRAME)
         # Such a column needs no interpretation, and keeps its precision.
         is_plain = values.dtype.kind in "iufm" and not np.isnan(values).any()
-        has_doubt = names_instant(column) or any(map(is_count_column, header))
+        has_doubt = names_instant(column) or any(COUNT.fullmatch(c.text) for c in header)
         others = options.keys() - {"column", "unit"}
         is_complete = options.get("censored") == "0"
         if is_plain and not (
@@ -213,7 +214,8 @@ def _select_from_frame(frame: Any, name: str | None, options: Options) -> Select
         ):
             factor = scale / 1e9 if scale and values.dtype.kind != "m" else 1
             seconds = validate_durations(values) * factor
-            if is_complete or not _may_be_unfinished(frame, header, column, seconds):
+            may_be_clock = not names_duration(column) and is_in_order(seconds[:EXAMINED_ROWS])
+            if not may_be_clock and (is_complete or not _may_be_unfinished(frame, header, seconds)):
                 return Selection(seconds, column.text)
         if scale is None and values.dtype.kind in "iuf":
             options = {**options, "unit": "s"}
@@ -222,12 +224,11 @@ def _select_from_frame(frame: Any, name: str | None, options: Options) -> Select
     return _select_records(trace, name, None)
 
 
-def _may_be_unfinished(frame: Any, header: list[Column], column: Column, seconds: Floats) -> bool:
+def _may_be_unfinished(frame: Any, header: list[Column], seconds: Floats) -> bool:
     """Return whether the table reader may have a question about the durations in a DataFrame."""
     states = {c: frame[frame.columns[c.index]].unique() for c in header if names_state(c)}
     return find_limit(seconds[seconds > 0] * 1e9) > 0 or any(
-        list_unfinished(c, [str(cell).strip() for cell in cells], column)
-        for c, cells in states.items()
+        holds_states(c, [str(cell).strip() for cell in cells]) for c, cells in states.items()
     )
 
 

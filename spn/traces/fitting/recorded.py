@@ -22,7 +22,7 @@ from spn.traces.records import (
 from spn.traces.tables.censoring import require_complete
 
 _MAX_SECONDS = 1e9  # the Unix time of 2001
-_POOLING = (CHANGING_RATE, QUIET_DAYS, POOLED_GROUPS, ZERO_DURATION)
+_POOLING = (CHANGING_RATE, QUIET_DAYS, POOLED_GROUPS)
 
 
 @immutable(kw_only=True, eq=False)
@@ -77,8 +77,8 @@ def read_recorded(
         values = np.rint(seconds * 1e9).astype(np.int64)
         return Recorded(nanoseconds=values, rows=np.arange(len(values)) + 1, source=selected.source)
     _refuse_censored(selected, trace)
-    warnings = trace.warnings(ignore=_POOLING)
-    pooling = [text for text in trace.warnings() if text not in warnings]
+    warnings = trace.warnings(ignore=(*_POOLING, ZERO_DURATION))
+    pooling = [text for text in trace.warnings(ignore=[ZERO_DURATION]) if text not in warnings]
     are_instants = all("arrivals" in part.about for part in trace.parts)
     if are_instants:
         values, rows = _merge_arrivals(trace)

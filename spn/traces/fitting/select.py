@@ -148,7 +148,7 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
     method : {"likelihood", "moments"}, optional
         Estimation method. "moments" requires an explicit family.
     zeros : {"mass", "drop", "error"}, optional
-        Model zeros as a point mass, drop them with a warning, or raise an error.
+        Model zeros as a point mass, drop them, or raise an error.
     censored : array_like of bool of shape (n,), str or 0, optional
         Marks right-censored durations, or names the column of a table that does. 0 says that all
         are complete. Only exp, erlang,
@@ -168,8 +168,8 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
     source : str, optional
         Description of the data for reports.
     **reading : str
-        How to read a file or DataFrame: ``column``, ``unit``, ``where``, ``counts``, ``dates``,
-        ``decimal``, ``sheet``, ``format`` and ``pattern``, as for :func:`spn.read_trace`.
+        How to read a file or DataFrame: ``column``, ``unit``, ``where``, ``rows``, ``counts``,
+        ``dates``, ``decimal``, ``sheet``, ``format`` and ``pattern``, as for :func:`spn.read_trace`.
 
     Returns
     -------

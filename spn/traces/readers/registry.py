@@ -147,8 +147,9 @@ def read(
         ``column`` names the timer of a log, or the column of a table. For a table, it may also be
         a difference such as ``"Closed - Opened"``, or ``"diff(elapsed_s)"`` for the differences
         between rows. ``unit`` (ns, us, ms, s, min, h or d) is that of durations that state none.
-        Tables also take ``where`` (a condition such as ``"Agent=A1"``), ``counts`` (a column of
-        frequencies), ``dates`` (dmy, mdy or ymd), ``decimal`` (point or comma) and ``sheet``.
+        Tables also take ``where`` (a condition such as ``"Agent=A1"``), ``rows`` (the lines to
+        read, such as ``"2:41"``), ``counts`` (a column of frequencies),
+        ``dates`` (dmy, mdy or ymd), ``decimal`` (point or comma) and ``sheet``.
         ``censored`` marks unfinished durations for :func:`spn.fit`, or is 0 if all are complete.
 
     Returns

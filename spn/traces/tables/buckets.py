@@ -27,6 +27,7 @@ from spn.traces.tables.columns import (
     parse_column,
     parse_header,
 )
+from spn.traces.tables.footer import select_data
 from spn.traces.tables.notation import Content, classify_column
 from spn.traces.tables.selection import list_conditions, load_columns, select_rows
 from spn.traces.tables.sheet import Sheet
@@ -111,7 +112,7 @@ def read_buckets(sheet: Sheet, name: str | None, default_unit: str = "") -> Buck
     """Return the histogram in a sheet, or that of the metric `name`. Raise DataError if unclear."""
     le = _find_limits(sheet)
     assert le is not None
-    sheet, metric = _select_metric(sheet, name, le)
+    sheet, metric = _select_metric(select_data(sheet), name, le)
     conditions = list(list_conditions(sheet))
     pooled = [column for _, column, relation, _ in conditions if relation[0] in "=!"]
     where = " and ".join(

@@ -62,7 +62,7 @@ class Series:
 
     def restore_rows(self) -> Series:
         """Return the column with the rows that ``where`` has left out."""
-        sheet = replace(self.sheet, chosen=None)
+        sheet = replace(self.sheet, chosen=self.sheet.data)
         return Series(sheet, self.column, sheet.read_column(self.column.index), sheet.lines)
 
     def make_error(self, row: int, problem: str, help: str, code: str = "E0807") -> SpnError:

@@ -1,167 +1,175 @@
-"""The block of totals and statistics at the end of a table.
+"""The rows of a table that are data: those of the option ``rows``, without totals and statistics."""
 
-Such a block may have any labels, as in Timeouts or SLA. It is found by one row that is a known
-summary, and extends over the neighbours of that row that are unlike the data.
-"""
-
+import math
 import re
 from collections import Counter
 from collections.abc import Sequence
-from enum import Enum, auto
-from itertools import pairwise
+from contextlib import suppress
+from dataclasses import replace
 
-from spn.core.errors import DataError, make_error
-from spn.traces.tables.columns import OPERATION_COLUMNS
+import numpy as np
+
+from spn.core.arrays import Flags
+from spn.core.errors import DataError, SpnError, make_error
+from spn.traces.errors import advise_option, make_meaning_error
+from spn.traces.labels import UNITS
+from spn.traces.tables.cells import Series, parse_durations
+from spn.traces.tables.columns import OPERATION_COLUMNS, parse_header
 from spn.traces.tables.notation import MISSING, is_value
-
-_Rows = Sequence[tuple[int, list[str]]]  # line numbers and cells
+from spn.traces.tables.sheet import Sheet
 
 MAX_FOOTER = 30  # rows
-TOTAL = re.compile(r"(?i)((grand |sub)?totals?|sum|overall|aggregated)( time| duration)?:?")
-STATISTIC = re.compile(
-    r"(?i)(mean|average|avg|median|min(imum)?|max(imum)?|st\.?d\.? ?(d?ev)?|count|\d\d%|"
-    r"p(25|50|75|90|95|99))( time| duration)?:?"
+MAX_PHASES = 8  # So few operations may be the phases of a step, and their total its time.
+_TOTAL = re.compile(r"(?i)((grand |sub)?totals?|sum|overall)( time| duration)?:?")
+_SUMMARY = re.compile(rf"{_TOTAL.pattern}|(aggregated|mean|average|avg|median)( time| duration)?:?")
+# These may also be names, as Max, pump P50 and Average Joe are.
+_STATISTIC = re.compile(
+    r"(?i)(min(imum)?|max(imum)?|st\.?d\.? ?(d?ev)?|count|\d\d%|p(25|50|75|9\d))( time| duration)?:?|"
+    r"((grand )?totals?|sum|mean|average|avg|median)\b.*"
 )
-_SUMMARY = re.compile(r"(?i)((grand )?totals?|sum|mean|average|avg|median)\b")  # and further words
-# Unlike Max or Average Joe, these are nobody's name.
-_CLEAR_SUMMARY = re.compile(rf"{_SUMMARY.pattern}( time| duration)?:?")
-_DIGITS = re.compile(r"\d+")
 
 
-class _Kind(Enum):
-    """How a row compares with the data above it."""
+def select_data(sheet: Sheet) -> Sheet:
+    """Return the sheet with only its rows of data.
 
-    DATA = auto()
-    SUMMARY = auto()
-    NAMESAKE = auto()  # labelled like a summary and like the data, as pump P50 is
-    NEW_NAME = auto()  # like the data, but with a label that they do not have
-    OTHER = auto()
-
-
-def find_footer(rows: _Rows, titles: Sequence[str], path: str) -> int:
-    """Return the position of the footer among the last rows of a table, or else their number.
-
-    Raises DataError (E0807) if a row beside a total may be either data or a statistic.
+    Raises DataError if ``rows`` is invalid (E0806), or it is unclear where the data end (E0807).
     """
-    if len(titles) < 2 or not any(_may_be_summary(cells) for _, cells in rows[-MAX_FOOTER:]):
-        return len(rows)
-    labels = {cells[0] for _, cells in rows}
-    is_description = len(labels) == len(rows) and all(map(_names_summary, labels))
-    if is_description and titles[0].lower() not in OPERATION_COLUMNS:
-        return 0
-    layout = _Layout(titles, rows)
-    for start, row in enumerate(rows[:-1], 1):
-        layout.add(row[1])
-        if len(rows) - start <= MAX_FOOTER and _is_footer(rows, start, layout, path):
-            return start
-    return len(rows)
+    if "rows" in sheet.options:
+        sheet = sheet.select(_find_stated_rows(sheet))
+    if len(sheet.titles) > 1 and len(sheet.lines):
+        subtotals = _find_subtotals(sheet)
+        sheet = _leave_out(sheet, subtotals)
+        if not states_end(sheet):
+            sheet = _leave_out(sheet, _find_footer(sheet, has_groups=bool(subtotals.any())))
+    return sheet if sheet.chosen is None else replace(sheet, data=sheet.chosen)
 
 
-def _is_footer(rows: _Rows, start: int, layout: _Layout, path: str) -> bool:
-    block = [cells for _, cells in rows[start:]]
-    kinds = list(map(layout.compare, block))
-    if _Kind.DATA in kinds or _Kind.SUMMARY not in kinds:
-        return False
-    # An empty row means nothing if the data have such gaps too.
-    *gaps, gap = (b - a for (a, _), (b, _) in pairwise(rows[: start + 1]))
-    is_set_off = gap > max(gaps, default=1)
-    position = kinds.index(_Kind.SUMMARY)
-    labels = [_find_label(cells)[1] for cells in block]
-    if start <= len(block) and not any(map(_names_summary, block[position])):
-        return False  # A label may be written only in the first row of its group.
-    may_be_operation = block[position][0] not in ("", "Aggregated") and not is_set_off
-    if layout.titles[0].lower() in OPERATION_COLUMNS and may_be_operation:
-        return False  # An operation may be called sum.
-    if _Kind.NAMESAKE in kinds[:position]:
-        return False
-    if not (is_set_off or all(map(layout.is_sparse, block[:position]))):
-        return False
-    if _Kind.NEW_NAME not in kinds:
-        return True
-    # A total that recurs is that of a group, and another group follows it.
-    totals = [t for t in labels if _CLEAR_SUMMARY.fullmatch(t) and layout.labels[t] == 1]
-    doubtful = kinds.index(_Kind.NEW_NAME)
-    if not totals or not (is_set_off or labels.index(totals[0]) < doubtful):
-        return False
-    if is_set_off and labels.index(totals[0]) < doubtful:
-        return True
-    message = (
-        f"{path}, line {rows[start + doubtful][0]}: {labels[doubtful]!r} may be data, or a "
-        f"statistic like {totals[0]!r} in line {rows[start + labels.index(totals[0])][0]}"
-    )
-    raise make_error(DataError, "E0807", message, help="delete the rows that are not data")
+def states_end(sheet: Sheet) -> bool:
+    """Return whether the option ``rows`` says in which line of the table the data end."""
+    last = sheet.options.get("rows", "").partition(":")[2].strip()
+    return bool(last) and int(last) <= sheet.grid.lines[-1]
 
 
-def _find_label(cells: Sequence[str]) -> tuple[int, str]:
-    """Return the position and the text of the first cell that is not empty."""
-    return next(((i, text) for i, text in enumerate(cells) if text), (0, ""))
+def make_end_error(sheet: Sheet, row: int, problem: str, last: int) -> SpnError:
+    """Build the error for a row near the end, if the data seem to reach up to the row `last`."""
+    rows = advise_option("rows", f"{sheet.lines[0]}:{sheet.lines[last]}")
+    help = "delete the rows that are not data"
+    help += f", or give the lines that are, as in {rows}" if sheet.takes_options else ""
+    message = f"{sheet.path}, line {sheet.lines[row]}: {problem}"
+    return make_error(DataError, "E0807", message, help=help)
 
 
-def _names_summary(label: str) -> bool:
-    return bool(_SUMMARY.match(label) or TOTAL.fullmatch(label) or STATISTIC.fullmatch(label))
+def _find_stated_rows(sheet: Sheet) -> Flags:
+    text = sheet.options["rows"]
+    if not (match := re.fullmatch(r"\s*(\d{0,18})\s*:\s*(\d{0,18})\s*", text)):
+        help = "give the first and the last line, as in 2:41; either may be left out"
+        raise make_meaning_error(f"rows must be a range of lines, got {text!r}", help=help)
+    lines = sheet.lines
+    is_stated = (lines >= int(match[1] or 0)) & (lines <= int(match[2] or lines.max(initial=0)))
+    if len(lines) and not is_stated.any():
+        help = f"its rows are in lines {lines[0]}:{lines[-1]}"
+        raise make_meaning_error(f"{sheet.path} has no row in lines {text}", help=help)
+    return is_stated
 
 
-def _may_be_summary(cells: Sequence[str]) -> bool:
-    return not cells[0] or any(map(_names_summary, cells))
+def _leave_out(sheet: Sheet, summaries: Flags) -> Sheet:
+    if not summaries.any():
+        return sheet
+    rows = sheet.select(summaries)
+    for line, *cells in zip(rows.lines, *rows.sample, strict=False):
+        sheet.report("summary row, left out", f"line {line}: {', '.join(filter(None, cells))[:60]}")
+    return sheet.select(~summaries)
 
 
-def find_form(text: str) -> str:
+def _find_subtotals(sheet: Sheet) -> Flags:
+    """Return the summaries of groups in the first column, without the footer of the whole table."""
+    labels = sheet.read_column(0)
+    selects_total = "=total" in sheet.options.get("where", "").lower()
+    if selects_total or sheet.titles[0].lower() in OPERATION_COLUMNS:  # A timer may be called so.
+        return np.zeros(len(labels), dtype=bool)
+    # Among numbers or dates, Mean and Max are no names.
+    patterns = (_SUMMARY, _STATISTIC) if is_value(labels[0]) else (_TOTAL,)
+    found: Flags = labels.read_bytes(1)[:, 0] >= ord("A")
+    forms, codes = labels[found].forms
+    found[found] = np.array([any(p.fullmatch(t) for p in patterns) for t in forms], bool)[codes]
+    rows = np.flatnonzero(found)
+    for label, row in dict(zip(labels[rows], rows.tolist(), strict=True)).items():  # the last rows
+        is_footer = row >= len(labels) - MAX_FOOTER and not label.lower().startswith("sub")
+        found[row] = states_end(sheet) or not is_footer
+    return found
+
+
+def _find_footer(sheet: Sheet, *, has_groups: bool) -> Flags:
+    """Return the summaries at the end of a table, after checking that the data end above them."""
+    positions = np.arange(-len(sheet.lines), 0)  # All positions count from the end.
+    rows = list(zip(*sheet.select(positions >= -4 * MAX_FOOTER).sample, strict=True))
+    labels = {k: _find_label(sheet, rows, k) for k in positions[-MAX_FOOTER:].tolist()}
+    summaries = {k: label for k, label in labels.items() if label is not None}
+    last = max(labels.keys() - summaries.keys(), default=-MAX_FOOTER - 1)
+    for k, label in summaries.items():
+        if k < last and (_SUMMARY.fullmatch(label) or rows[k].count("") > 1):
+            problem = f"a row follows the summary in line {sheet.lines[k]}"
+            above = max((j for j in labels if j < k and j not in summaries), default=-1)
+            raise make_end_error(sheet, last, problem, above)
+    if -len(rows) <= last < -1:
+        totals = [k for k, label in summaries.items() if _TOTAL.fullmatch(label)]
+        if has_groups or not (totals and _check_total(sheet, last, totals[0])):
+            _check_last_label(sheet, rows[: last + 1], last)
+    return positions > last
+
+
+def _find_label(sheet: Sheet, rows: Sequence[Sequence[str]], k: int) -> str | None:
+    """Return the label of a row that looks like a summary, "" if it has none, or else None."""
+    cells = rows[k]
+    index = next((i for i, t in enumerate(cells) if t not in MISSING and not is_value(t)), None)
+    if index is None:  # A formula below a column leaves the first cell empty.
+        above = [row[0] for row in rows[:k]]
+        return "" if not cells[0] and len(above) > 2 and all(above[:-3] or above[:2]) else None
+    label = cells[index]
+    may_be_statistic = not any(cells[:index]) or sum(map(bool, cells)) == 2
+    if not (_SUMMARY.fullmatch(label) or (may_be_statistic and _STATISTIC.fullmatch(label))):
+        return None
+    column = [row[index] for row in rows]
+    is_series = 2 * sum(_find_form(t) == _find_form(label) for t in column) > max(len(rows), 2)
+    is_phase = sheet.titles[index].lower() in OPERATION_COLUMNS and len(rows) <= MAX_PHASES
+    return None if column.count(label) > 1 or is_series or (is_phase and cells[0]) else label
+
+
+def _find_form(text: str) -> str:
     """Return what the labels of a series, such as R-17 and R-18, have in common."""
-    return "0" if is_value(text) else _DIGITS.sub("0", text.casefold())
+    return "0" if is_value(text) else re.sub(r"\d+", "0", text.casefold())
 
 
-class _Layout:
-    """The columns that all rows of data fill, and the forms of their first cells."""
+def _check_total(sheet: Sheet, last: int, row: int) -> bool:
+    """Return whether a row has a value to check. Raise DataError if none is the sum up to `last`."""
+    error = None
+    for column in parse_header(sheet.titles):
+        texts = sheet.read_column(column.index)
+        with suppress(DataError):  # Other columns need not hold amounts.
+            cells = texts[np.r_[: len(texts) + last + 1, row]]
+            series = Series(replace(sheet, report=lambda *_: None), column, cells, sheet.lines)
+            amounts = parse_durations(series, column.scale or UNITS["s"]).clip(min=0)
+            if not (amounts[-1] and amounts[:-1].any()):
+                continue
+            misses = np.abs(np.cumsum(amounts[:-1], dtype=float) - amounts[-1])[-MAX_FOOTER:]
+            # A spreadsheet adds up its cells before it rounds them, and may round the total more.
+            rounding = np.gcd.reduce(amounts) * math.sqrt(len(amounts))
+            if not misses[-1] or (misses.all() and misses[-1] <= rounding + amounts[-1] / 1e4):
+                return True
+            summed = last if misses.all() else last - int(misses[::-1].argmin())
+            problem = f"the total {texts[row]} is not the sum of the rows above it"
+            error = make_end_error(sheet, row, problem, summed)
+    if error:
+        raise error
+    return False
 
-    def __init__(self, titles: Sequence[str], rows: _Rows) -> None:
-        self.titles = titles
-        self.labels = Counter(text for _, cells in rows for text in cells)
-        self.filled = set(range(len(titles)))
-        self.forms: set[str] = set()
 
-    def add(self, cells: Sequence[str]) -> None:
-        """Take a further row as data, unless it is a note or the total of a group."""
-        label = _find_label(cells)[1]
-        is_note = sum(map(bool, cells)) == 1 and not is_value(label)
-        if not (is_note or TOTAL.fullmatch(label) or _CLEAR_SUMMARY.fullmatch(label)):
-            self.filled &= {i for i, text in enumerate(cells) if text}
-            self.forms.add(find_form(cells[0]))
-
-    def is_sparse(self, cells: Sequence[str]) -> bool:
-        """Check whether a row lacks more than a row of data may by accident."""
-        return self._count_gaps(cells) > 1 or (not cells[0] and sum(map(bool, cells)) <= 2)
-
-    def _count_gaps(self, cells: Sequence[str]) -> int:
-        return sum(not cells[i] for i in self.filled)
-
-    def compare(self, cells: Sequence[str]) -> _Kind:
-        """Return the kind of a row."""
-        column, label = _find_label(cells)
-        words = [text for text in cells if text not in MISSING and not is_value(text)]
-        gaps = self._count_gaps(cells)
-        # The label may stand to the right of its value.
-        if is_value(label) and len(words) == 1 and self.labels[word := words[0]] == 1:
-            if gaps > 1:
-                return _Kind.SUMMARY if _names_summary(word) else _Kind.OTHER
-            is_operation = self.titles[cells.index(word)].lower() in OPERATION_COLUMNS
-            if _CLEAR_SUMMARY.fullmatch(word) and not is_operation:
-                return _Kind.SUMMARY
-        if column:
-            if self.filled.isdisjoint(range(column)):
-                return _Kind.DATA
-            if _names_summary(label) or all(map(_names_summary, words)):
-                return _Kind.SUMMARY
-            return _Kind.OTHER if gaps > 1 or words == [label] else _Kind.DATA
-        form = find_form(label)
-        if _names_summary(label):
-            is_known = form in self.forms or self.labels[label] > 1
-            is_clear = TOTAL.fullmatch(label) or _CLEAR_SUMMARY.fullmatch(label)
-            return _Kind.NAMESAKE if is_known and gaps < 2 and not is_clear else _Kind.SUMMARY
-        if form in self.forms or label == self.titles[0]:
-            return _Kind.DATA
-        has_peers = any(("0" in form) == ("0" in known) for known in self.forms - {"0"})
-        if gaps > 1 or not any(map(is_value, cells)):
-            return _Kind.OTHER
-        if words[1:]:
-            return _Kind.DATA
-        return _Kind.NEW_NAME if has_peers else _Kind.OTHER
+def _check_last_label(sheet: Sheet, data: Sequence[Sequence[str]], last: int) -> None:
+    """Raise DataError if the labels of the data recur, but not that of the row above the footer."""
+    for labels in zip(*data, strict=True):
+        forms = Counter(map(_find_form, labels))
+        if forms[_find_form(labels[-1])] == 1 and len(forms) <= max(
+            len(data) / MAX_PHASES, min(len(data) - 1, 2)
+        ):
+            problem = f"{labels[-1]!r} may be data, or belong to the summary below it"
+            raise make_end_error(sheet, last, problem, last - 1)

@@ -36,18 +36,18 @@ from spn.traces.tables.censoring import (
     find_ages,
     find_censoring,
     find_rows_at_limit,
-    find_states,
     parse_flags,
     require_bounds,
     require_finished,
     require_no_limit,
     strip_bounds,
 )
-from spn.traces.tables.checks import check_counts, check_rows
+from spn.traces.tables.checks import check_counts, check_steps, report_groups, require_one_quantity
 from spn.traces.tables.columns import Column, find_column
+from spn.traces.tables.footer import select_data
 from spn.traces.tables.limits import MIN_LEVELS
 from spn.traces.tables.meaning import Meaning, Reading, find_meaning
-from spn.traces.tables.notation import MISSING, is_number
+from spn.traces.tables.notation import is_number
 from spn.traces.tables.roles import Roles, Sample, find_roles, find_work_rates
 from spn.traces.tables.selection import load_columns, select_rows
 from spn.traces.tables.sheet import Report, Sheet
@@ -63,11 +63,12 @@ def build_trace(sheet: Sheet, table: Table, format_: str, digest: str) -> Trace:
 
     Raises DataError if the table can be read in several ways (E0806) or a cell is invalid (E0807).
     """
+    refuse_buckets(sheet)
+    sheet = select_data(sheet)
     if not sheet.sample_size:
         raise make_error(
             DataError, "E0803", f"{sheet.path} holds no durations: it has no rows of data"
         )
-    refuse_buckets(sheet)
     sample = Sample(select_rows(sheet))
     meaning = find_meaning(sample)
     roles = find_roles(sample, meaning.columns)
@@ -77,8 +78,7 @@ def build_trace(sheet: Sheet, table: Table, format_: str, digest: str) -> Trace:
         check_counts(sample, meaning.columns, roles)
     used = [*meaning.columns, *roles.list_columns(), *filter(None, (counts, censored))]
     timers = _find_timers(sample, meaning)
-    statuses = find_states(sample, meaning, censored)
-    loaded = load_columns(sample.sheet, [*used, *timers, *statuses])
+    loaded = load_columns(sample.sheet, [*used, *timers])
     flags = np.zeros(len(loaded[used[0]].texts), dtype=bool)
     if censored:
         flags = parse_flags(loaded[censored], relation, value)
@@ -86,11 +86,11 @@ def build_trace(sheet: Sheet, table: Table, format_: str, digest: str) -> Trace:
     times = read_times(sample, meaning, roles, loaded)
     if relation == ">=":
         flags[find_rows_at_limit(loaded[used[0]], times, value)] = True
-    ages = find_ages(sample, meaning, loaded, times)
+    factor = _check_rows(sample, meaning, roles, times, flags) if meaning.is_measured() else 1.0
+    require_finished(sample, meaning, times)
+    ages = find_ages(sample, meaning, times)
     require_bounds(meaning, loaded, times, flags if ages is None else flags & (ages == NO_TIME))
-    for column in statuses:
-        require_finished(loaded[column], meaning, times, flags)
-    about = _describe(sample, meaning, roles, times, flags)
+    about = _describe(sample, meaning, times) | {"clock_factor": factor}
     if counts:
         times = _repeat_rows(times, meaning, loaded[counts])
     rows = times.list_rows()
@@ -100,7 +100,8 @@ def build_trace(sheet: Sheet, table: Table, format_: str, digest: str) -> Trace:
         about["censored"] = flags[rows]
     ranks, about["positions"] = _read_ranks(roles, loaded, len(flags))
     names, operations = _name_operations(sample, meaning, roles, loaded, times.rows)
-    for chosen in _list_samples(operations, about["is_named"]):
+    # The slowest collectives are alike because they have the largest size.
+    for chosen in () if roles.group else _list_samples(operations, about["is_named"]):
         require_no_limit(sample, meaning, times, chosen)
     if ages is not None:
         entries = np.flatnonzero(ages[rows] != NO_TIME)
@@ -160,26 +161,34 @@ def _read_timers(timers: dict[Column, tuple[str, int]], loaded: Loaded, rows: In
     return combine_parts(parts, np.arange(len(rows))) if parts else {}
 
 
-def _describe(
+def _check_rows(
     sample: Sample, meaning: Meaning, roles: Roles, times: Times, censored: Flags
-) -> dict[str, Any]:
-    """Check the rows, and return the metadata of the trace."""
+) -> float:
+    """Check that the rows are samples of one duration. Return the factor of `check_steps`."""
+    first = times.durations[: sample.sheet.sample_size]
+    seconds = np.full(sample.sheet.sample_size, np.nan)  # The last row may have been a total.
+    seconds[: len(first)] = np.where(first == NO_TIME, np.nan, first / 1e9).sum(axis=1)
+    duration = meaning.columns[0]
+    if meaning.reading is Reading.CELLS:
+        require_one_quantity(sample, duration, roles, seconds)
+    if roles.bytes or (roles.operation and len(set(sample.texts[roles.operation])) > 1):
+        return 1.0
+    if IN_ORDER not in sample.sheet.options:
+        # Other columns may mark the censored rows too, as an HTTP code does.
+        complete = np.where(censored[: len(seconds)], np.nan, seconds)
+        report_groups(sample, (c for c in sample.header if c not in meaning.columns), complete)
+    return check_steps(sample, duration, roles.step, seconds)
+
+
+def _describe(sample: Sample, meaning: Meaning, times: Times) -> dict[str, Any]:
+    """Return the metadata of the trace."""
     report = sample.sheet.report
-    clock_factor = 1.0
-    if meaning.reading in (Reading.CELLS, Reading.DIFFERENCE):
-        first = times.durations[: sample.sheet.sample_size]
-        seconds = np.full(sample.sheet.sample_size, np.nan)  # The last row may have been a total.
-        seconds[: len(first)] = np.where(first == NO_TIME, np.nan, first / 1e9).sum(axis=1)
-        clock_factor = check_rows(
-            sample, meaning.columns[0], roles, seconds, censored[: len(seconds)]
-        )
     workers = sample.count_workers()
     about = {
         "workers": workers or 1,
         "states_size": workers is not None,
         "matched": str(meaning),
         "is_named": "column" in sample.sheet.options,
-        "clock_factor": clock_factor,
         "rates": find_work_rates({column.text: texts for column, texts in sample.texts.items()}),
     }
     event = sample.find_named("event", "action") if meaning.reading is Reading.ARRIVALS else None
@@ -211,7 +220,7 @@ def _check_arrivals(arrivals: Ints, report: Report) -> dict[int, float]:
 
 def _repeat_rows(times: Times, meaning: Meaning, series: Series) -> Times:
     """Repeat each duration as often as a column says."""
-    if meaning.reading in (Reading.ARRIVALS, Reading.TOTAL):
+    if not meaning.is_measured():
         message = (
             f"{meaning} of {series.sheet.path} gives the times between rows, which have no counts"
         )
@@ -296,24 +305,21 @@ def _add_records(
     names, operations = named
     rows = times.list_rows()
     durations = times.durations.ravel()
-    series = [loaded[column] for column in meaning.columns]
+    lines = loaded[meaning.columns[0]].lines
     unknown = np.flatnonzero(durations == NO_TIME)
     is_open = (
         np.zeros(len(unknown), dtype=bool)
         if times.ages is None
         else times.ages[rows[unknown]] != NO_TIME
     )
-    cells = (Texts.of(s.texts)[rows[unknown]] for s in series)
-    is_empty = np.any([texts.test((MISSING - {"nan"}).__contains__) for texts in cells], axis=0)
     defects = {
         ZERO_DURATION: np.flatnonzero(durations == 0),
         NEGATIVE_DURATION: np.flatnonzero((durations < 0) & (durations != NO_TIME)),
         NO_END: unknown[is_open],
-        "empty cell, left out": unknown[~is_open & is_empty],
-        "duration that is not finite": unknown[~is_open & ~is_empty],
+        "cell without a duration, left out": unknown[~is_open],
     }
     for first, problem in sorted((found[0], what) for what, found in defects.items() if len(found)):
-        example = f"{names[operations[first]]} in line {series[0].lines[rows[first]]}"
+        example = f"{names[operations[first]]} in line {lines[rows[first]]}"
         table.problem(problem, example, len(defects[problem]))
     zeros = defects[ZERO_DURATION]
     for code, own in _group_entries(operations[zeros]):

@@ -24,7 +24,7 @@ from spn.traces.labels import (
 )
 from spn.traces.ranks import AXES
 from spn.traces.records import MIXED_SIZES, Kind
-from spn.traces.statistics import is_running_total
+from spn.traces.statistics import is_running_total, may_be_either
 from spn.traces.tables.cells import parse_floats, parse_integers, read_clock
 from spn.traces.tables.columns import (
     GROUP_COLUMNS,
@@ -35,6 +35,7 @@ from spn.traces.tables.columns import (
     parse_header,
 )
 from spn.traces.tables.notation import CLOCK, MISSING, Content, classify_column
+from spn.traces.tables.selection import list_conditions
 from spn.traces.tables.sheet import Sheet
 
 _CLOCK_NAME = re.compile(
@@ -54,6 +55,8 @@ _FIRST_DEVICE = re.compile(r"(cuda:|gpu)?0")
 _BYTES = re.compile(r"(?i)(?<![kmg])(?<![kmg]i)(?<![kmg]_)bytes|(?<=[a-z]{2}_)bytes")
 _MEMORY = re.compile(r"(?i)mem|alloc|peak|rss|reserved|free|used|disk|cache")
 _UNIX_TIME = re.compile(r"(1\d{9}(?:\d{3}){0,3})(?:[.,]\d*)?")
+_MIN_SORTED = 8  # Fewer rows can be nearly in order by chance.
+_MIN_CORRELATION = 0.95  # of ranks; eight rows reach it by chance once in 1,000 times
 
 
 class Sample:
@@ -64,6 +67,7 @@ class Sample:
         self.header = parse_header(sheet.titles)
         self.texts = dict(zip(self.header, sheet.sample, strict=True))
         self.contents = {column: classify_column(texts) for column, texts in self.texts.items()}
+        self.conditioned = {column for _, column, *_ in list_conditions(sheet)}  # by ``where``
         self._numbers: dict[Column, Floats] = {}
 
     def read_numbers(self, column: Column) -> Floats:
@@ -123,6 +127,27 @@ class Sample:
         """Return whether a column has a name such as elapsed, and keeps rising."""
         return names_clock(column) and self.is_rising(column)
 
+    def may_be_either(self, column: Column) -> bool:
+        """Return whether a column beside step numbers may be a clock, or steps that get slower."""
+        # The finest counter, since an epoch spans several rows.
+        steps = max(map(self.read_numbers, self.counters), key=lambda s: len(np.unique(s)))
+        return may_be_either(self.read_numbers(column)[self.first_rank], steps[self.first_rank])
+
+    def times_steps(self, column: Column) -> bool:
+        """Return whether a column is the clock of numbered steps, by its name and by its values."""
+        # Batches may also be those of a factory.
+        has_steps = any("batch" not in c.text.lower() for c in self.counters)
+        is_stated = column.text == "_runtime"  # by Weights & Biases
+        return has_steps and self.is_clock(column) and (is_stated or not self.may_be_either(column))
+
+    def follows_rows(self, column: Column) -> bool:
+        """Return whether a column is in the order of a clock."""
+        values = self.read_numbers(column)[self.first_rank]
+        may_be_clock = names_clock(column) and self.counters and self.may_be_either(column)
+        # Beside step numbers, times that are only roughly in order are steps that drift.
+        is_ordered = is_in_order(values) and (self.is_rising(column) or not self.counters)
+        return bool(may_be_clock or is_ordered or self.is_clock(column))
+
     def find_unix_scale(self, column: Column) -> int | None:
         """Return the nanoseconds per unit, if a column holds recent Unix times in s to ns."""
         if not (names_instant(column) or names_clock(column)):
@@ -167,6 +192,19 @@ class Sample:
                     self.sheet.report(MIXED_SIZES, example)
                 return int(counts.max())
         return None
+
+
+def is_in_order(values: Floats) -> bool:
+    """Return whether numbers rise, or do so roughly or in reverse, as arrivals in a log may."""
+    values = values[np.isfinite(values)]
+    changes = np.diff(values)
+    # Rows that go through a few operations in turn also rise again and again.
+    if (changes > 0).sum() >= 5 * (changes < 0).sum() and is_running_total(values.tolist()):
+        return True
+    if len(np.unique(values)) < _MIN_SORTED:
+        return False
+    correlation = np.corrcoef(np.argsort(values, kind="stable"), np.arange(len(values)))[0, 1]
+    return bool(abs(correlation) > _MIN_CORRELATION)
 
 
 def names_clock(column: Column) -> bool:

@@ -1,7 +1,6 @@
-"""The headings and the rows of data of a table, without its title, notes and totals."""
+"""The headings and the rows of data of a table, without its title and notes."""
 
 import re
-from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -15,25 +14,19 @@ from spn.traces.errors import make_meaning_error
 from spn.traces.files import Options
 from spn.traces.labels import CELL_UNITS, is_index
 from spn.traces.tables.columns import OPERATION_COLUMNS, is_known_column
-from spn.traces.tables.footer import MAX_FOOTER, STATISTIC, TOTAL, find_footer
 from spn.traces.tables.grid import Batch, Block, Grid, Row, pack_rows
 from spn.traces.tables.notation import MISSING, is_number, is_value
 from spn.traces.tables.texts import Texts
-from spn.traces.tables.totals import MAX_WIDTH, Tally, refuse_stray_row
 
 Report = Callable[..., object]  # takes the arguments of `Table.problem`
 
 TOP_ROWS = 100  # in which the header is looked for
 EXAMINED_ROWS = 20_000  # from which the meaning of the columns is inferred
-TABLE_OPTIONS = ("column", "unit", "where", "counts", "dates", "decimal", "sheet")
+TABLE_OPTIONS = ("column", "unit", "where", "rows", "counts", "dates", "decimal", "sheet")
 _CHOICES = {"dates": ("dmy", "mdy", "ymd"), "decimal": ("point", "comma")}
 _CLEAR_RUN = 3  # rows of data that show that the row above them is a header
-_ANY_SUMMARY = re.compile(
-    "|".join(form.pattern.removeprefix("(?i)") for form in (TOTAL, STATISTIC)), re.I
-)
 _UNIT_CELL = re.compile(r"[\[(]?(?:in )?(.*?)[\])]?")
 _CLOCK_UNIT = re.compile(r"h*:?m+(:s+)?")
-_LONG_LABEL = 16  # bytes
 _LONGEST_UNIT = 10  # characters
 
 
@@ -57,8 +50,8 @@ class Sheet:
         Whether the file stores numbers as such, so that their notation is Python's.
     takes_options : bool
         Whether an error may advise one of the `options`.
-    chosen : ndarray or None
-        The rows of the grid that are selected, if not all are.
+    data, chosen : ndarray or None
+        The rows of the grid that are data, and those of them that are selected, if not all are.
     """
 
     path: str
@@ -69,6 +62,7 @@ class Sheet:
     separator: str = ""
     is_typed: bool = False
     takes_options: bool = True
+    data: Ints | None = None
     chosen: Ints | None = None
 
     def __post_init__(self) -> None:
@@ -218,102 +212,57 @@ class _RowCleaner:
         self.path = path
         self.header_line, self.titles = header
         self.above = above  # These rows recur if files were joined, or printed in pages.
-        self.doubtful = {"", *(cells[0] for cells in above)}  # as the first cell of a row
         self.report = report
         self.width = len(self.titles)
         self.least = min([self.width, *map(len, body[: len(body) // 2 + 1])])
         # A table in a spreadsheet may begin in any column.
         self.margin = min(next(i for i, t in enumerate(c) if t) for c in (self.titles, *body))
-        title = self.titles[self.margin]
         labels = [cells[self.margin] for cells in body]
-        self.has_labels = self.width - self.margin > 1 and title.lower() not in OPERATION_COLUMNS
-        self.has_names = 2 * sum(map(is_value, labels)) <= len(labels)
         # Among numbered steps, a label in any language marks a summary.
         self.is_numbered = (
-            (is_index(title) or "".join(labels[:3]) in ("012", "123"))
+            self.width - self.margin > 1
+            and (is_index(self.titles[self.margin]) or "".join(labels[:3]) in ("012", "123"))
             and {name.lower() for name in self.titles}.isdisjoint(OPERATION_COLUMNS)
-            and not self.has_names
-        )
-        is_narrow = (
-            self.has_labels or title.lower() == "name"
-        ) and 1 < self.width - self.margin <= MAX_WIDTH
-        columns = (
-            zip(*map(self._pad, body), strict=True) if is_narrow and not self.is_numbered else ()
-        )
-        self.tally = Tally(
-            (i for i, texts in enumerate(columns) if 2 * sum(map(is_value, texts)) > len(texts)),
-            may_name_operations=not self.has_labels,
+            and 2 * sum(map(is_value, labels)) > len(labels)
         )
 
     def clean(self, batches: Iterable[Batch]) -> Iterator[Block]:
-        # The last rows are held back, with enough data above them to compare a footer with.
-        size = TOP_ROWS + MAX_FOOTER
-        held = deque[Batch]()
         for batch in batches:
-            held.append(batch)
-            while sum(map(len, held)) - len(held[0]) >= size:
-                yield from self._clean_body(held.popleft())
-        last = list(chain.from_iterable(held))
-        yield from self._clean_body(last[:-size])
-        del last[:-size]
-        padded = [(line, self._pad(cells)) for line, cells in last]
-        uncounted = self.tally.find_uncounted(padded)
-        for position in uncounted or ():
-            self._leave_out("summary row", *last[position])
-        if uncounted:
-            del last[uncounted.start : uncounted.stop], padded[uncounted.start : uncounted.stop]
-        start = find_footer(padded, self.titles[self.margin :], self.path)
-        if uncounted is None:
-            refuse_stray_row(padded, start, self.path)
-        yield from pack_rows(self._filter(last[:start]))
-        for row in last[start:]:
-            self._leave_out("summary row", *row)
-
-    def _clean_body(self, batch: Batch) -> Iterator[Block]:
-        if isinstance(batch, Block) and batch.starts.shape[1] == self.width and not self.margin:
-            blocks: Iterable[Block] = [self._filter_block(batch)]
-        else:
-            blocks = pack_rows(self._filter(batch))
-        for block in blocks:
-            self.tally.add(block)
-            yield block
+            if isinstance(batch, Block) and batch.starts.shape[1] == self.width and not self.margin:
+                yield self._filter_block(batch)
+            else:
+                yield from pack_rows(self._filter(batch))
 
     def _filter_block(self, block: Block) -> Block:
         """Leave to `_filter` only the rows whose first cell does not show that they are data."""
         labels = block.get_column(0)
-        is_digit = labels.read_padded(_LONG_LABEL) - np.uint8(ord("0")) < 10
-        is_data = is_digit[:, 0] & (not self.has_names)
-        if not (self.is_numbered or is_data.all()):
-            # A summary has no digit after its third character, unlike most IDs.
-            is_name = is_digit[:, 3:].any(axis=1) & (not re.search(r"\d", "".join(self.doubtful)))
-            is_name[~is_name] = labels[~is_name].test(self._is_name)
-            is_data |= is_name & (block.starts[:, 1:] < block.ends[:, 1:]).any(axis=1)
+        initials = labels.read_padded(1)[:, 0]
+        is_data = initials - np.uint8(ord("0")) < 10
+        if not (self.is_numbered or is_data.all()):  # A name alone may be a line of text.
+            is_data |= (block.starts[:, 1:] < block.ends[:, 1:]).any(axis=1) | (self.width == 1)
+        for label in {cells[0].encode(errors="surrogatepass") for cells in self.above}:
+            is_data &= (labels.ends - labels.starts != len(label)) | (
+                initials != (label or b"\0")[0]
+            )
         if is_data.all():
             return block
         kept = [line for line, _ in self._filter(block.select(~is_data))]
         return block.select(is_data | np.isin(block.lines, kept))
 
-    def _is_name(self, label: str) -> bool:
-        return label not in self.doubtful and not _ANY_SUMMARY.match(label)
-
-    def _pad(self, cells: list[str]) -> list[str]:
-        return (cells + [""] * self.width)[self.margin : self.width]
-
     def _filter(self, rows: Iterable[Row]) -> Iterator[Row]:
-        width = self.width
-        has_values = not self.has_names
-        has_plain_names = not (self.margin or self.is_numbered)
+        width = 0 if self.margin else self.width
+        doubtful = {cells[0] for cells in self.above}
         for row in rows:
             line, cells = row
             label = cells[0]
             # Nearly all rows are plainly data, and skip the slower checks.
-            if len(cells) == width and (
-                (has_values and label[:1].isdigit())
-                or (has_plain_names and (cells[-1] or " " not in label) and self._is_name(label))
-            ):
+            is_plain = label[:1].isdigit() or (
+                not self.is_numbered and (cells[-1] or " " not in label)
+            )
+            if is_plain and len(cells) == width and label not in doubtful:
                 yield row
             elif self._keeps(line, cells):
-                yield line, self._pad(cells)
+                yield line, (cells + [""] * self.width)[self.margin : self.width]
 
     def _keeps(self, line: int, cells: list[str]) -> bool:
         if cells in self.above:
@@ -331,8 +280,7 @@ class _RowCleaner:
             )
             help = "name every column, and put a cell that contains the separator in double quotes"
             raise self._make_error(line, problem, help)
-        is_summary = TOTAL.fullmatch(label) or (not self.has_names and STATISTIC.fullmatch(label))
-        if self.has_labels and is_word and (self.is_numbered or is_summary):
+        if is_word and self.is_numbered:
             return self._leave_out("summary row", line, cells)
         return len(cells) >= self.least or self._leave_out("incomplete row", line, cells)
 

@@ -1,6 +1,5 @@
 """Conversion of the cells that a table's meaning selects to durations."""
 
-import math
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -8,23 +7,29 @@ from typing import NamedTuple
 
 import numpy as np
 
-from spn.core.arrays import Ints
+from spn.core.arrays import Floats, Ints
 from spn.core.errors import DataError, make_error
+from spn.core.formatting import duration, list_first
 from spn.core.grouping import group_pairs
 from spn.traces.errors import advise_option, make_meaning_error
 from spn.traces.labels import CELL_UNITS, UNITS
 from spn.traces.records import NO_TIME
-from spn.traces.statistics import differentiate_total
+from spn.traces.statistics import TIMER_TOLERANCE, differentiate_total
 from spn.traces.tables.cells import Series, parse_durations, parse_floats
 from spn.traces.tables.columns import Column, find_scale
 from spn.traces.tables.dates import DAY, derive_from_dates, read_offset
+from spn.traces.tables.footer import MAX_FOOTER, MAX_PHASES, make_end_error, states_end
 from spn.traces.tables.meaning import Meaning, Reading
 from spn.traces.tables.notation import Content
 from spn.traces.tables.roles import Roles, Sample
+from spn.traces.tables.sheet import Sheet
 
 Loaded = Mapping[Column, Series]
 
-_MIN_SUMMED = 8  # Fewer rows can add up to the last by chance.
+# These limits are judgements.
+_DOWNTIME_RATIO = 10  # between the time per step in an interval, and the usual one
+_MAX_RESUMPTIONS = 2
+_SERIAL_DAYS = (30_000, 60_000)  # the years 1982 to 2064, as a spreadsheet stores them
 
 
 class Arrivals(NamedTuple):
@@ -74,7 +79,7 @@ def read_times(sample: Sample, meaning: Meaning, roles: Roles, loaded: Loaded) -
         cells = zip(series[0].texts, loaded[roles.unit].texts, strict=True)
         series = [replace(series[0], texts=[text and f"{text} {unit}" for text, unit in cells])]
     durations = np.column_stack(list(map(parse_durations, series, scales, strict=True)))
-    if _ends_with_total(durations) and not roles.operation:
+    if not (roles.step and roles.operation) and _ends_with_total(sheet, durations):
         sheet.report("sum of the other rows, left out", f"line {series[0].lines[-1]}")
         return Times(rows[:-1], durations[:-1])
     if roles.start is None or len(series) > 1:
@@ -84,12 +89,21 @@ def read_times(sample: Sample, meaning: Meaning, roles: Roles, loaded: Loaded) -
     )
 
 
-def _ends_with_total(durations: Ints) -> bool:
-    """Detect a total by its value, since its label may be missing or in any language."""
-    last, others = (
-        rows.sum(where=rows > 0, dtype=float) for rows in (durations[-1:], durations[:-1])
-    )
-    return len(durations) > _MIN_SUMMED and last > 0 and math.isclose(last, others, rel_tol=1e-3)
+def _ends_with_total(sheet: Sheet, durations: Ints) -> bool:
+    """Detect a total by its value, since its label may be missing or in any language.
+
+    Raises DataError (E0807) if further rows follow it.
+    """
+    first = max(len(durations) - MAX_FOOTER, MAX_PHASES)  # Fewer rows can add up by chance.
+    above = durations[:first].sum(where=durations[:first] > 0, dtype=float)
+    values = durations[first:].clip(min=0).sum(axis=1, dtype=float)
+    is_total = (values > 0) & np.isclose(values, above + values.cumsum() - values, rtol=1e-3)
+    if states_end(sheet) or not is_total.any():
+        return False
+    if (row := first + int(is_total.argmax())) < len(durations) - 1:
+        problem = f"a row follows the sum of all others in line {sheet.lines[row]}"
+        raise make_end_error(sheet, row + 1, problem, row - 1)
+    return True
 
 
 def _check_units(sample: Sample, column: Column, start: Column | None, scale: int | None) -> None:
@@ -111,6 +125,9 @@ def _read_clock(sample: Sample, series: Series) -> Ints:
     scale = sample.find_unix_scale(column) or find_scale(column, sheet.options, sheet.path)
     if sample.contents[column] is Content.CLOCK and sample.has_timestamps(column):
         scale = scale or UNITS["h"]
+    if not scale and _SERIAL_DAYS[0] < sample.read_numbers(column)[0] < _SERIAL_DAYS[1]:
+        help = f"give {advise_option('unit', 'd')} if these are a spreadsheet's dates, which count days"
+        raise make_meaning_error(f"column {column.text!r} of {sheet.path} names no unit", help=help)
     return parse_durations(series, scale)
 
 
@@ -150,7 +167,7 @@ def _read_differences(sample: Sample, series: Sequence[Series]) -> tuple[Ints, I
     if not is_open.any():
         return durations, starts, None
     last = max(ends.max(), starts.max())
-    if sample.sheet.chosen is not None:
+    if sample.sheet.chosen is not sample.sheet.data:
         with suppress(DataError):  # The rows that are left out need not be valid.
             last = max(last, np.max(_read_instants(sample, [s.restore_rows() for s in series])))
     return durations, starts, np.where(is_open, last - starts, NO_TIME)
@@ -170,8 +187,38 @@ def _read_total(sample: Sample, series: Series, roles: Roles, loaded: Loaded) ->
     for own in group_pairs(zip(ranks, range(len(ranks)), strict=True)).values():
         numbers = np.arange(len(own), dtype=float) if steps is None else steps[own]
         times[own] = differentiate_total(totals[own], numbers)
+    if steps is not None and not roles.rank:
+        _check_restarts(sample, steps, times)
+        _leave_out_downtime(sample.sheet, times)
     rows = np.flatnonzero(times > 0)
     return Times(rows, np.rint(times[rows, None]).astype(np.int64))
+
+
+def _check_restarts(sample: Sample, steps: Floats, times: Floats) -> None:
+    """Report where the step numbers fall back, or raise DataError (E0806) if the runs differ."""
+    sheet = sample.sheet
+    starts = np.flatnonzero(np.diff(steps) < 0) + 1
+    if not len(starts) or sample.find_named("epoch") or "rows" in sheet.options:
+        return
+    parts = zip(np.split(sheet.lines, starts), np.split(times / 1e9, starts), strict=True)
+    runs = {f"{own[0]}:{own[-1]}": float(np.nanmedian(t)) for own, t in parts if (t > 0).any()}
+    if runs and max(runs.values()) > (1 + TIMER_TOLERANCE) * min(runs.values()):
+        choices = [f"--rows {rows} ({duration(time)} per step)" for rows, time in runs.items()]
+        raise make_meaning_error(
+            f"{sheet.path} holds several runs that differ: the steps restart in line {sheet.lines[starts[0]]}",
+            help=f"select one: {list_first(choices, 5)}; --rows {sheet.lines[0]}: pools them",
+        )
+    sheet.report("restart, after which the steps take as long", f"line {sheet.lines[starts[0]]}")
+
+
+def _leave_out_downtime(sheet: Sheet, times: Floats) -> None:
+    """Clear an interval or two in which a job seems to have stopped. Delays that recur are kept."""
+    rows = np.flatnonzero(times > 0)[1:]  # The first may be a warm-up.
+    if len(rows) > _MAX_RESUMPTIONS:
+        pauses = rows[times[rows] > _DOWNTIME_RATIO * np.median(times[rows])]
+        for row in pauses if len(pauses) <= _MAX_RESUMPTIONS else ():
+            sheet.report("long pause, as before a restart, left out", f"line {sheet.lines[row]}")
+            times[row] = np.nan
 
 
 def _list_gaps(times: Ints) -> Ints:

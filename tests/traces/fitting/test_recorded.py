@@ -52,7 +52,7 @@ def test_selections_share_a_time_axis(log, host, rows):
 def test_arrivals_in_seconds_need_not_be_sorted(tmp_path, order):
     rows = np.array([f"{k * k},{k // 4}" for k in range(40)])[order]
     (path := tmp_path / "t.csv").write_text("\n".join(["arrival_s,batch_id", *rows]))
-    recorded = read_recorded(path, None, None, {"column": "arrival_s"})
+    recorded = read_recorded(path, None, None, {"column": "diff(arrival_s)"})
     assert recorded.are_instants
     assert (recorded.nanoseconds // 10**9).tolist() == [k * k for k in range(40)]
 

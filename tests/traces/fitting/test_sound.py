@@ -381,8 +381,8 @@ def test_censored_durations_with_a_slow_mode() -> None:
     assert "too light: 86 durations" in str(fit(durations, "lognormal", censored=cut).warnings)
     # For a right family, each of the two warnings has a probability below 0.01.
     times = rng.gamma(3, 0.1, 1000)
-    count, tail = fit(np.minimum(times, 0.5), censored=times > 0.5).warnings
-    assert "are censored" in count and "this tail is assumed" in tail
+    (tail,) = fit(np.minimum(times, 0.5), censored=times > 0.5).warnings
+    assert "this tail is assumed" in tail
 
 
 def test_report_says_what_censored_data_do_not_show() -> None:

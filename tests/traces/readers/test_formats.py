@@ -425,7 +425,7 @@ def test_parquet(tmp_path: Path) -> None:
     parquet.write_table(
         arrow.table({**columns, "duration_s": [0.5, 0.25, None], "bytes": [None, 8, None]}), path
     )
-    assert read(path).warnings() == ["empty cell, left out: fwd in line 3"]
+    assert read(path).warnings() == ["cell without a duration, left out: fwd in line 3"]
     parquet.write_table(
         arrow.table({**columns, "duration_s": [0.5, 0.25, 0.0], "bytes": [None, 8, None]}), path
     )

@@ -42,24 +42,24 @@ def test_censored_row_needs_a_duration(tmp_path, cell):
 
 
 def test_open_ticket_lasts_until_the_last_timestamp(tmp_path):
-    (path := tmp_path / "t.csv").write_text("state,start_s,end_s\ndone,1,3\nopen,2,\ndone,4,9\n")
+    (path := tmp_path / "t.csv").write_text("state,start_s,end_s\ndone,1,3\nopen,5,\ndone,4,9\n")
     for options in ({}, {"censored": "state=open"}, {"censored": "end_s="}):
-        assert spn.fit(path, "exp", **options).mean == pytest.approx((2 + 7 + 5) / 2)
+        assert spn.fit(path, "exp", **options).mean == pytest.approx((2 + 4 + 5) / 2)
     for options in ({"censored": 0}, {"where": "end_s!="}):
         assert spn.fit(path, "exp", **options).mean == pytest.approx((2 + 5) / 2)
-    assert spn.fit(spn.read_trace(path), "exp").mean == pytest.approx(7)
-    assert spn.fit(pd.read_csv(path), "exp").mean == pytest.approx(7)
+    assert spn.fit(spn.read_trace(path), "exp").mean == pytest.approx(5.5)
+    assert spn.fit(pd.read_csv(path), "exp").mean == pytest.approx(5.5)
     with pytest.raises(spn.SpnError, match=r"(?s)1 unfinished row .*line 3.*end_s!="):
         solve(path, "empirical")
 
 
 @pytest.mark.parametrize(
-    ("row", "reason"), [("cancelled,1002,", "has the state cancelled"), ("open,2,", "10 times")]
+    ("row", "reason"), [("storniert,1002,", r"storniert \(1\)"), ("done,2,", "line 3 .*10 times")]
 )
 def test_row_that_may_have_ended_otherwise_is_asked_about(tmp_path, row, reason):
     path = tmp_path / "t.csv"
     path.write_text(f"state,start_s,end_s\ndone,1001,1003\n{row}\ndone,1004,1009\n")
-    with pytest.raises(spn.DataError, match=f"line 3 .*{reason}"):
+    with pytest.raises(spn.DataError, match=f"{reason}.*\n.*--censored end_s="):
         spn.fit(path, "exp")
     age = 1009 - int(row.split(",")[1])
     assert spn.fit(path, "exp", censored="end_s=").mean == pytest.approx((7 + age) / 2)
@@ -84,10 +84,10 @@ def write_jobs(tmp_path, *ends, done="COMPLETED", title="elapsed_s"):
     return path
 
 
-@pytest.mark.parametrize("state", ["RUNNING", "Open", "In Progress", "in_progress", "PENDING"])
+@pytest.mark.parametrize("state", ["RUNNING", "Open", "Awaiting Vendor", "Offen"])
 def test_unfinished_row_is_asked_about(tmp_path, state):
     path = write_jobs(tmp_path, f"{state},600")
-    with pytest.raises(spn.DataError, match=rf"1 unfinished row .* line 62.*\n.*State={state}"):
+    with pytest.raises(spn.DataError, match=rf"COMPLETED \(60\), {state} \(1\)\n.*State={state}"):
         spn.fit(path, "exp")
     total = SECONDS.sum()
     for options, mean in [
@@ -99,27 +99,26 @@ def test_unfinished_row_is_asked_about(tmp_path, state):
         assert spn.fit(path, "exp", **options).mean == pytest.approx(mean)
 
 
-def test_every_unfinished_state_needs_an_answer(tmp_path):
-    path = write_jobs(tmp_path, "RUNNING,600", "PENDING,0", "FAILED,5")
-    for options in ({"censored": "State=RUNNING"}, {"where": "State!=FAILED"}):
-        with pytest.raises(spn.DataError, match=r"State=RUNNING\|PENDING"):
-            spn.fit(path, "exp", **options)
-    fit = spn.fit(path, "exp", censored="State=RUNNING|PENDING")
+def test_states_are_asked_about_once(tmp_path):
+    path = write_jobs(tmp_path, "RUNNING,600", "FAILED,5")
+    fit = spn.fit(path, "exp", censored="State=RUNNING")
     assert fit.mean == pytest.approx((SECONDS.sum() + 605) / 61)
+    assert spn.fit(path, "exp", where="State!=RUNNING").n == 61
 
 
 @pytest.mark.parametrize(
-    ("end", "layout", "added"),
-    [
-        ("CANCELLED by 7,600", {}, [600]),
-        ("Open,", {}, []),
-        ("RUNNING,600", {"title": "wait_s"}, [600]),
-        ("Running,600", {"done": "Idle"}, [600]),
-    ],
+    ("done", "end"), [("Fertig", "Fertig,600"), ("200", "404,600"), ("200", "0,600")]
 )
-def test_finished_times_need_no_option(tmp_path, end, layout, added):
-    fit = spn.fit(write_jobs(tmp_path, end, **layout), "exp")
-    assert fit.mean == pytest.approx(np.mean([*SECONDS, *added]))
+def test_one_state_and_codes_of_responses_need_no_option(tmp_path, done, end):
+    path = write_jobs(tmp_path, end, done=done)
+    for data in (path, pd.read_csv(path)):
+        fit = spn.fit(data, "exp", column="elapsed_s")
+        assert fit.mean == pytest.approx(np.mean([*SECONDS, 600]))
+
+
+def test_status_of_survival_data_is_asked_about(tmp_path):
+    with pytest.raises(spn.DataError, match="--censored State=0"):
+        spn.fit(write_jobs(tmp_path, "0,600", done="1"), "exp")
 
 
 def test_fit_asks_about_a_column_of_flags(tmp_path):
@@ -142,17 +141,6 @@ def test_fit_asks_about_rows_that_timed_out(tmp_path):
     path.write_text("latency_s,status\n2,ok\n1,running\n6,timeout\n3,ok\n")
     with pytest.raises(spn.DataError, match=r"status=running\|timeout"):
         spn.fit(path, "exp")
-    path.write_text("wait_s,State\n2,COMPLETED\n1,COMPLETED\n6,TIMEOUT\n3,COMPLETED\n")
-    assert spn.fit(path, "exp").mean == pytest.approx(3)
-
-
-def test_status_of_something_else_is_unfinished_only_if_it_runs(tmp_path):
-    path = tmp_path / "t.csv"
-    path.write_text("talk_s,account_status\n2,Active\n1,Closed\n6,Pending\n")
-    assert spn.fit(path, "exp").mean == pytest.approx(3)
-    path.write_text("duration_s,build_status\n2,running\n1,done\n6,done\n")
-    with pytest.raises(spn.DataError, match="1 unfinished row"):
-        spn.fit(path, "exp")
 
 
 CALLS = np.minimum(np.random.default_rng(2).exponential(1000, 400).round() + 1, 2000)
@@ -168,7 +156,7 @@ def write_calls(tmp_path, title, ok, late):
     ("layout", "answer"),
     [
         (("status", "ok", "Timeout"), "status=Timeout"),
-        (("status", "200", "504"), "status=504"),
+        (("status", "200", "504"), "latency_ms>=2 s"),
         (("timed_out", "False", "True"), "timed_out"),
         (("host", "a", "a"), "latency_ms>=2 s"),
     ],
@@ -199,13 +187,8 @@ def test_last_timestamp_is_that_of_the_whole_table(tmp_path):
     assert spn.fit(path, "exp", where="team=a").mean == pytest.approx(2 + 7)
 
 
-def test_selected_timeouts_are_complete(tmp_path):
-    path = write_calls(tmp_path, "code", "200", "504")
-    assert spn.fit(path, "exp", where="code=200|504").mean == pytest.approx(CALLS.mean() / 1e3)
-
-
 def test_timeout_without_a_duration_is_asked_about(tmp_path):
-    with pytest.raises(spn.DataError, match="1 unfinished row"):
+    with pytest.raises(spn.DataError, match="State=TIMEOUT"):
         spn.fit(write_jobs(tmp_path, "TIMEOUT,"), "exp")
 
 
@@ -247,3 +230,9 @@ def test_censored_durations_are_no_outliers():
     times = np.append(np.random.default_rng(7).normal(1, 0.05, 200), [30, 30])
     assert "outlier" in str(spn.fit(times, "lognormal").warnings)
     assert "outlier" not in str(spn.fit(times, "lognormal", censored=times == 30).warnings)
+
+
+def test_nothing_but_zeros_and_lower_bounds(tmp_path):
+    (path := tmp_path / "t.csv").write_text("wait_s,cut\n0,0\n1,1\n")
+    with pytest.raises(spn.DataError, match="censored or 0"):
+        spn.fit(path, censored="cut")

@@ -93,7 +93,7 @@ def test_odd_durations_are_counted(tmp_path: Path) -> None:
     assert {p.what: p.count for p in trace.problems} == {
         "duration of 0": 1,
         "negative duration": 1,
-        "duration that is not finite": 2,
+        "cell without a duration, left out": 2,
     }
 
 

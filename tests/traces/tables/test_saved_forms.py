@@ -83,7 +83,7 @@ def test_same_durations(tmp_path, name):
 @pytest.mark.parametrize(
     "footer",
     [
-        "Total,9000",
+        f"Total,{SECONDS.sum()}",
         "Mean,12\nMax,99",
         "Exported by Ann,",
         f"Gesamt,{SECONDS.sum()}",
@@ -176,7 +176,7 @@ def test_what_settles_a_reading(tmp_path, text, options, expected):
         ("Daily report\nid,calls per day\n1,2\n2,3\n", "is a rate"),
         ("latency_ms,count\n100,700\n200,200\n", "--counts count"),
         ("latency_ms,Anzahl\n100,700\n200,200\n400,3\n", "--counts Anzahl"),
-        (table("unit,time_h", "{i},1{i:02}"), r"keeps rising.*\n.*--column time_h"),
+        (table("unit,time_h", "{i},1{i:02}"), r"running clock\n.*each\(time_h\)"),
     ],
 )
 def test_errors_name_the_cause(tmp_path, text, message):

@@ -62,13 +62,13 @@ READABLE: dict[str, tuple[str, dict[str, str], Any, str]] = {
         rows("timestamp, name, time [ms]", lambda i: f"2024/01/01 10:00:{i:02}, A100, {MS[i]}"),
         {}, S, "",
     ),
-    "elapsed": (rows("step,elapsed_s", lambda i: f"{i},{END[i]}"), {}, S[1:], "running total"),
+    "elapsed": (rows("step,elapsed_s", lambda i: f"{i},{END[i]}"), {}, S[1:], ""),
     "elapsed by rank": (
         rows("rank,step,elapsed_s", lambda i: f"0,{i},{END[i]}\n1,{i},{END[i] + 3}"),
-        {}, np.repeat(S[1:], 2), "running total",
+        {}, np.repeat(S[1:], 2), "",
     ),
-    "coarse clock": (rows("step,elapsed_s", lambda i: f"{i},{i // 8}"), {}, [1 / 8] * 32, "total"),
-    "sorted": (rows("time_ms", lambda i: np.sort(MS)[i]), {"column": "time"}, np.sort(S), ""),
+    "coarse clock": (rows("step,elapsed_s", lambda i: f"{i},{i // 8}"), {}, [1 / 8] * 32, ""),
+    "sorted": (rows("time_ms", lambda i: np.sort(MS)[i]), {"column": "each(time)"}, np.sort(S), ""),
     "sorted latencies": (rows("latency_ms", lambda i: np.sort(MS)[i]), {}, np.sort(S), ""),
     "decimal commas alone": ("duration_s\n1,52\n1,48\n", {}, [1.52, 1.48], ""),
     "TensorBoard clock": (
@@ -77,14 +77,14 @@ READABLE: dict[str, tuple[str, dict[str, str], Any, str]] = {
     ),
     "TensorBoard value": (
         rows("Wall time,Step,Value", lambda i: f"{1.7e9 + i},{10 * i},{S[i]}"),
-        {"column": "Value", **SECONDS}, S, "10 steps apart",
+        {"column": "Value", **SECONDS}, S, "",
     ),
     "W&B chart": (
         rows('"Step","a - t_s","a - t_s__MIN"', lambda i: f'"{i}","{S[i]}","{S[i]}"'), {}, S, ""
     ),
     "W&B history": (
         rows("_step,_runtime,trainer/global_step", lambda i: f"{i},{50 * END[i]},{50 * i}"),
-        {"column": "_runtime", **SECONDS}, S[1:], "running total",
+        {"column": "_runtime", **SECONDS}, S[1:], "",
     ),
     "batch sizes": (
         rows("batch_size,ms", lambda i: f"{32 << i % 2},{MS[i] * 2 ** (i % 2)}"),
@@ -93,7 +93,7 @@ READABLE: dict[str, tuple[str, dict[str, str], Any, str]] = {
     "layers": (
         rows("step,layer,ms", lambda i: f"{i // 2},{i % 2},{MS[i]}"), {}, S, "several rows per step"
     ),
-    "means": ("mean_ms,std_ms\n100,5\n", {"column": "mean_ms"}, [0.1], "summary"),
+    "means": ("mean_ms,std_ms\n100,5\n", {"column": "mean_ms"}, [0.1], ""),
 }  # fmt: skip
 
 
@@ -112,7 +112,7 @@ RATES = ("samples_per_s", "tokens_s", "it/s", "img_per_sec", "throughput", "mb_s
     ("text", "options", "message"),
     [
         ("duration_s\n1,52\n2,48\n3,7\n", {}, "line 2: 2 cells"),
-        (rows("time_ms", lambda i: np.sort(MS)[i]), {}, r"keeps rising(.|\n)*diff\(time_ms\)"),
+        (rows("time_ms", lambda i: np.sort(MS)[i]), {}, r"running clock(.|\n)*diff\(time_ms\)"),
         ("step,duration_ms\n0,998\n1,1,057\n", {}, "line 3: 3 cells"),
         ("step;duration_ms\n0;1,057\n", {}, "may mean 1.0570 or 1057"),
         *((f"step,{name}\n0,3\n", {}, "is a rate") for name in RATES),
@@ -128,7 +128,7 @@ RATES = ("samples_per_s", "tokens_s", "it/s", "img_per_sec", "throughput", "mb_s
         ("a_ms,a_ms\n1,2\n", {"column": "a_ms"}, "more than one"),
         (rows("time_s,data_ms", lambda i: f"{S[i]},3"), {}, "which column"),
         (rows("iter_time,data_ms", lambda i: f"{S[i]},3"), {}, "which column"),
-        (rows("op,elapsed_s", lambda i: f"{'ab'[i % 2]},{END[i]}"), {}, "keeps rising"),
+        (rows("op,elapsed_s", lambda i: f"{'ab'[i % 2]},{END[i]}"), {}, "running clock"),
     ],
 )
 def test_unclear_tables(tmp_path: Path, text: str, options: dict[str, str], message: str) -> None:

@@ -37,6 +37,7 @@ from spn.traces.readers.registry import find_reader
 from spn.traces.tables import frames, text
 from spn.traces.tables.cells import Series, parse_numbers
 from spn.traces.tables.columns import Column, parse_header
+from spn.traces.tables.footer import select_data
 from spn.traces.tables.notation import MISSING, NUMBER, Content, classify_column
 from spn.traces.tables.selection import load_columns
 from spn.traces.tables.sheet import Sheet
@@ -107,7 +108,7 @@ def _read_table(
     try:
         sheet = _open_sheet(source, path, warnings)
         sheet.takes_options = False
-        loaded = load_columns(sheet, parse_header(sheet.titles)).values()
+        loaded = load_columns(select_data(sheet), parse_header(sheet.titles)).values()
         columns = [replace(series, texts=list(series.texts)) for series in loaded]
         rows = _convert_columns(columns, parameters, warnings, keeps_numbers=not is_file)
     except DataError as error:
