@@ -75,12 +75,13 @@ def _root(
 
 def parse_command(argv: Sequence[str]) -> Command | int:
     """Return the command to run, or an exit code if the command line only asks for help."""
+    for before, word in pairwise(_list_words(argv)):
+        if not word.strip(", "):
+            what = before if before.startswith("-") else "a file name"
+            raise typer.TyperException(f"{what} must not be empty")
     try:
         parsed: Command | int = build_app(argv)(list(argv), "spn", standalone_mode=False)
     except typer.BadParameter as error:
-        flags = error.param.opts if error.param else []
-        if any(f in flags and not x.strip() for f, x in _list_pairs(argv)):
-            raise typer.TyperException(f"{flags[0]} must not be empty") from None
         raise typer.TyperException(error.format_message().replace("Value error, ", "")) from None
     except typer.TyperException as error:
         unknown = re.match(r"No such option: (--[\w-]+)", error.format_message())
@@ -92,10 +93,10 @@ def parse_command(argv: Sequence[str]) -> Command | int:
     return parsed
 
 
-def _list_pairs(argv: Sequence[str]) -> list[tuple[str, str]]:
-    """Return what may be an option with its value: neighbouring words, and ``--name=value``."""
-    parts = (word.partition("=") for word in argv)
-    return [*pairwise(argv), *((name, value) for name, sign, value in parts if sign)]
+def _list_words(argv: Sequence[str]) -> list[str]:
+    """Return the words before ``--``, with ``--name=value`` as two."""
+    words = takewhile(lambda word: word != "--", argv)
+    return [part for word in words for part in word.split("=", word.startswith("--"))]
 
 
 def build_app(argv: Sequence[str]) -> typer.Typer:
@@ -130,22 +131,17 @@ def _list_commands() -> str:
     )
 
 
-def _find_given(ctx: typer.Context, argv: Sequence[str]) -> dict[str, str]:
-    """Return the flag of each option that was given. Reject repeated and empty options."""
-    flags = {parameter.name: parameter.opts for parameter in ctx.command.params}
-    words = [word.partition("=")[0] for word in takewhile(lambda word: word != "--", argv)]
+def _find_given(ctx: typer.Context, words: Sequence[str]) -> dict[str, str]:
+    """Return the flag of each option that was given. Typer would keep the last of two values."""
     given = {}
-    for name, value in ctx.params.items():
-        source = ctx.get_parameter_source(name)
-        flag = flags[name][0]
-        if not (source and source.name == "COMMANDLINE" and flag.startswith("-")):
-            continue
-        is_list = isinstance(value, list | tuple)
-        if not is_list and sum(word in flags[name] for word in words) > 1:
-            ctx.fail(f"{flag} may be given only once")
-        if not all(str(item).strip(", ") for item in (value if is_list else [value])):
-            ctx.fail(f"{flag} must not be empty")
-        given[name] = flag
+    for option in ctx.command.params:
+        flags = [flag for flag in (*option.opts, *option.secondary_opts) if flag.startswith("-")]
+        # A short option may be joined to -v and to its value, as in -voplot.svg.
+        forms = [flag if flag[1] == "-" else f"-v*{flag[1]}.*" for flag in flags]
+        if times := sum(re.fullmatch(form, word) is not None for form in forms for word in words):
+            given[str(option.name)] = flags[0]
+            if times > 1 and not option.multiple:
+                ctx.fail(f"{flags[0]} may be given only once")
     return given
 
 
@@ -153,9 +149,7 @@ def _constructor(kind: type[Command], argv: Sequence[str]) -> Any:
     """Return a function whose signature, which Typer reads, lists the fields of a command."""
 
     def construct(ctx: typer.Context, **values: Any) -> Command:
-        given = _find_given(ctx, argv)
-        if "" in (values.get("file"), *(values.get("files") or ())):
-            ctx.fail("a file name must not be empty")
+        given = _find_given(ctx, _list_words(argv))
         # Other values may contain a * of their own, as in -p "size=2*batch".
         for name in ("files", "measured", "validate"):
             if values.get(name):

@@ -240,10 +240,13 @@ class TableCommand(TraceCommand):
         Literal["dmy", "mdy", "ymd"] | None, option("Order of day, month and year.")
     ] = None
     decimal: Annotated[Literal["point", "comma"] | None, option("Decimal mark of a table.")] = None
+    day: Annotated[str | None, option("Length of a day in a table, such as 8h.", "T")] = None
     sheet: Annotated[str | None, option("Sheet of a workbook.", "NAME")] = None
+    hidden: Annotated[Literal["read", "skip"] | None, option("Hidden rows of a workbook.")] = None
 
     def reader_options(self) -> dict[str, Any]:
-        options = super().reader_options() | self.values("counts", "dates", "decimal", "sheet")
+        options = super().reader_options() | self.values("counts", "dates", "decimal", "day")
+        options |= self.values("sheet", "hidden")
         return options | ({"where": " and ".join(self.where)} if self.where else {})
 
 

@@ -139,7 +139,7 @@ class PredictionCommand(TraceCommand):
             yield
         except DataError as error:
             first = error.diagnostics[0]
-            if not re.search(r"--(counts|dates|decimal|sheet|where) ", first.help):
+            if not re.search(r"--(counts|dates|decimal|day|sheet|hidden|where) ", first.help):
                 raise
             note = "give that option to `spn trace FILE -o steps.csv`, and predict from steps.csv"
             raise DataError(replace(first, help=f"{first.help}; {note}")) from None

@@ -38,7 +38,7 @@ class ShowTrace(TableCommand):
     """Summarise profiling traces: steps, phases, bytes and invalid records.
 
     The format is detected from the content: Chrome, Kineto, TensorFlow, Horovod, BytePS, Execution
-    Trace, Chakra, Nsight, CSV, Parquet or a training log, also in gzip or tar archives.
+    Trace, Chakra, Nsight, CSV, Parquet or a training log, also in gzip, zstd or tar.
 
     Examples:
       spn trace rank*.json --strict

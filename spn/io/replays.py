@@ -17,7 +17,7 @@ from spn.core.errors import DataError, make_error
 from spn.core.files import FileVersion, read_version, track
 from spn.traces.fitting.recorded import Recorded, read_recorded
 
-ROW_OPTIONS = ("name", "sheet", "where")  # Replays that differ in these have different rows.
+ROW_OPTIONS = ("name", "sheet", "hidden", "where")  # Replays that differ in these have different rows.
 MIN_SORTED = 20  # distinct values that are hardly sorted by chance
 
 

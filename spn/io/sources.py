@@ -26,7 +26,7 @@ from spn.core.files import (
 from spn.core.source import Source
 from spn.io.formats import format_of
 from spn.io.stored_models import get_substitution, read_substitute
-lazy from spn.traces.files import ARCHIVES, GZIP
+lazy from spn.traces.files import ARCHIVES
 
 MAX_FILE = 32 * 2**20  # bytes
 STDIN = Path("/dev/stdin")  # the path that means standard input, on every system
@@ -183,15 +183,9 @@ def _decode(data: bytes, path: Path | str) -> str:
     try:
         return decode_text(data, encodings=UNICODE)
     except UnicodeDecodeError as e:
-        if kind := next(
-            (
-                kind
-                for magic, kind in {GZIP: "a gzip archive", **ARCHIVES}.items()
-                if data.startswith(magic)
-            ),
-            None,
-        ):
-            raise _not_a_model_error(path, kind) from None
+        for magic, kind in ARCHIVES.items():
+            if data.startswith(magic):
+                raise _not_a_model_error(path, kind) from None
         line = data.count(b"\n", 0, e.start) + 1
         raise make_error(
             DataError,

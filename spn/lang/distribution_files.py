@@ -7,7 +7,10 @@ from spn.core.expr.dimensions import Dimension
 from spn.lang.infer import Context, Inference, describe_dimension
 from spn.lang.syntax import ast
 
-_TABLE = ("unit", "where", "counts", "dates", "decimal", "sheet", "censored", "format")
+_TABLE = (
+    *("unit", "where", "counts", "dates", "decimal", "day", "sheet", "hidden"),
+    *("censored", "format"),
+)
 _READING = ("name", "mark", "column", "pattern", *_TABLE)
 FILE_OPTIONS = {
     "fit": (*_READING, "family", "criterion", "method", "zeros", "draws"),

@@ -1,6 +1,6 @@
 """Streaming file input, with compression detected from the content.
 
-Files are read in chunks, so that neither a large trace nor a gzip bomb exhausts memory.
+Files are read in chunks, so that neither a large trace nor a compressed one exhausts memory.
 """
 
 import codecs
@@ -11,11 +11,13 @@ import re
 import tarfile
 import zlib
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
+from functools import partial
 from io import BytesIO
 from itertools import chain
 from pathlib import Path
-from typing import IO, Any
+from typing import Any
+lazy from compression import zstd
 
 from spn.core import budget
 from spn.core.errors import DataError, make_error
@@ -27,7 +29,7 @@ Options = Mapping[str, str]  # what the user says about a file, such as its unit
 OF_STEPS = "of steps"  # The file times a training job.
 IN_ORDER = "in order"  # The rows will not be pooled, so it does not matter how they differ.
 
-GZIP = b"\x1f\x8b"
+_GZIP, _ZSTD = b"\x1f\x8b", b"\x28\xb5\x2f\xfd"
 CHUNK = 1 << 20
 PASSAGE = 1 << 17  # characters
 HEAD = 1 << 16  # bytes used for format detection
@@ -41,7 +43,8 @@ _WORKBOOK = re.compile(
 )
 ARCHIVES = {
     b"PK\x03\x04": "a zip archive",
-    b"\x28\xb5\x2f\xfd": "a zstd archive",
+    _GZIP: "a gzip archive",
+    _ZSTD: "a zstd archive",
     b"BZh": "a bzip2 archive",
     b"\xfd7zXZ": "an xz archive",
     b"\x89PNG": "a picture",
@@ -55,6 +58,8 @@ class Source:
 
     Attributes
     ----------
+    chunks : iterator of bytes
+        The decompressed content.
     head : bytes
         The first bytes of the content, or all of it if ``head_is_complete``.
     replaced : int
@@ -72,32 +77,10 @@ class Source:
     head_is_complete: bool = False
     replaced: int = 0
     uncompressed_path: Path | None = None
-    _ahead: list[bytes] = field(default_factory=list)
-
-    def read_head(self) -> Source:
-        """Fill ``head``. Raise DataError (E0803) if the file is empty."""
-        parts: list[bytes] = []
-        while sum(map(len, parts)) < HEAD:
-            chunk = next(self.chunks, None)
-            if chunk is None:
-                self.head_is_complete = True
-                break
-            parts.append(chunk)
-        self.head = b"".join(parts)
-        self._ahead = [self.head]
-        if self.head_is_complete and not self.head.strip():
-            raise make_error(DataError, "E0803", f"{self.path} is empty")
-        return self
-
-    def unpacked(self) -> Iterator[bytes]:
-        """Yield the decompressed content in chunks, consuming the source."""
-        while self._ahead:
-            yield self._ahead.pop()
-        yield from self.chunks
 
     def text(self, encoding: str = "utf_8_sig") -> Iterator[str]:
         """Yield chunks of text. Undecodable bytes become U+FFFD and are counted."""
-        for text in codecs.iterdecode(self.unpacked(), encoding, "replace"):
+        for text in codecs.iterdecode(self.chunks, encoding, "replace"):
             self.replaced += text.count("\ufffd")
             yield text
 
@@ -127,7 +110,7 @@ class Source:
     def all(self) -> bytearray:
         """Read the entire content. Raise DataError (E0802) beyond ``MAX_BUFFER_BYTES``."""
         data = bytearray()
-        for chunk in self.unpacked():
+        for chunk in self.chunks:
             data += chunk
             if len(data) > MAX_BUFFER_BYTES:
                 raise make_content_error(
@@ -165,84 +148,81 @@ def is_workbook(head: bytes) -> bool:
 
 
 def open_sources(path: str | Path) -> Iterator[Source]:
-    """Yield a file, or each member of a tar archive, decompressing gzip as needed.
+    """Yield a file, or each member of a tar archive, decompressing gzip and zstd as needed.
 
     Raises DataError if the file is unreadable (E0801), damaged (E0802) or empty (E0803).
     """
-    source = _open_file(Path(path), str(path)).read_head()
-    if source.head[257:262] == b"ustar":
-        yield from _members(source)
-        return
-    _reject_unsupported(source.head, str(path))
-    yield source
+    source = _create_source(_read_chunks(Path(path), str(path)), str(path), Path(path))
+    yield from _members(source) if source.head[257:262] == b"ustar" else [source]
 
 
 def digest_of(path: Path) -> hashlib._Hash:
     """SHA-256 of a file."""
     digest = hashlib.sha256()
-    for chunk in _read_chunks(path, str(path), digest):
-        del chunk
+    for chunk in _read_chunks(path, str(path)):
+        digest.update(chunk)
     return digest
 
 
-def _create_source(
-    raw: Iterator[bytes], display_path: str, digest: hashlib._Hash, path: Path | None = None
-) -> Source:
-    """Return the source of some bytes, which are decompressed if they are gzipped."""
-    first = next(raw, b"")
-    chunks = chain([first], raw)
-    if first[:2] == GZIP:
-        return Source(path=display_path, chunks=_decompress(chunks, display_path), digest=digest)
-    return Source(path=display_path, chunks=chunks, digest=digest, uncompressed_path=path)
-
-
-def _open_file(path: Path, display_path: str) -> Source:
+def _create_source(raw: Iterator[bytes], name: str, path: Path | None = None) -> Source:
+    """Return the source of some bytes, which are decompressed if they are in gzip or zstd."""
     digest = hashlib.sha256()
-    return _create_source(_read_chunks(path, display_path, digest), display_path, digest, path)
+
+    def record(chunk: bytes) -> bytes:
+        digest.update(chunk)
+        return chunk
+
+    first = next(raw, b"")
+    chunks: Iterator[bytes] = map(record, chain([first], raw))
+    if first.startswith((_GZIP, _ZSTD)):
+        chunks, path = _decompress(chunks, name, first.startswith(_GZIP)), None
+    head = b""
+    while len(head) < HEAD and (chunk := next(chunks, b"")):
+        head += chunk
+    if len(head) < HEAD and not head.strip():
+        raise make_error(DataError, "E0803", f"{name} is empty")
+    for magic, kind in ARCHIVES.items():
+        if head.startswith(magic) and not is_workbook(head):
+            help = "extract it first; only gzip, zstd and tar are read directly"
+            raise make_content_error(f"{name} is {kind}", help=help)
+    return Source(
+        name, chain([head], chunks), digest, head, len(head) < HEAD, uncompressed_path=path
+    )
 
 
-def _read_chunks(path: Path, display_path: str, digest: hashlib._Hash) -> Iterator[bytes]:
+def _read_chunks(path: Path, display_path: str) -> Iterator[bytes]:
     try:
         with open_input(path) as file:
             while chunk := file.read(CHUNK):
                 budget.check()
-                digest.update(chunk)
                 yield chunk
-    except FileNotFoundError:
-        suffixes = (".json", ".gz", ".csv")
-        siblings = sorted(p.name for p in path.parent.glob("*") if p.suffix in suffixes)
-        help = f"in that folder: {', '.join(siblings[:5])}" if siblings else ""
-        raise make_error(
-            DataError, "E0801", f"there is no file {display_path}", help=help
-        ) from None
     except (OSError, ValueError) as error:
-        if os.path.isdir(path):  # Windows reports this as a denied permission.
-            raise make_error(
-                DataError,
-                "E0801",
-                f"{display_path} is a folder without traces",
-                help="name the folder that holds the files",
-            ) from None
-        raise make_error(
-            DataError,
-            "E0801",
-            f"{display_path} cannot be read: {getattr(error, 'strerror', None) or error}",
-        ) from None
+        reason = getattr(error, "strerror", None) or error
+        message, help = f"{display_path} cannot be read: {reason}", ""
+        if isinstance(error, FileNotFoundError):
+            suffixes = (".json", ".gz", ".zst", ".csv")
+            siblings = sorted(p.name for p in path.parent.glob("*") if p.suffix in suffixes)
+            message = f"there is no file {display_path}"
+            help = f"in that folder: {', '.join(siblings[:5])}" if siblings else ""
+        elif os.path.isdir(path):  # Windows reports this as a denied permission.
+            message = f"{display_path} is a folder without traces"
+            help = "name the folder that holds the files"
+        raise make_error(DataError, "E0801", message, help=help) from None
 
 
-def _decompress(chunks: Iterator[bytes], path: str) -> Iterator[bytes]:
-    """Decompress gzip members in bounded chunks."""
+def _decompress(chunks: Iterator[bytes], path: str, is_gzip: bool) -> Iterator[bytes]:
+    stream: Any = _Stream(chunks)  # Only read() is used.
     try:
-        with gzip.GzipFile(fileobj=_Stream(chunks), mode="rb") as file:  # type: ignore[call-overload]  # only read() is used
-            while chunk := file.read(CHUNK):
-                yield chunk
-    except (EOFError, gzip.BadGzipFile, zlib.error) as error:
+        with gzip.open(stream) if is_gzip else zstd.open(stream) as file:
+            yield from iter(partial(file.read, CHUNK), b"")
+    except (EOFError, gzip.BadGzipFile, zlib.error, zstd.ZstdError) as error:
         reason = "it is truncated" if isinstance(error, EOFError) else error
-        raise make_damage_error(path, "gzip file", reason, "copy or record it again") from None
+        kind = "gzip file" if is_gzip else "zstd file"
+        raise make_damage_error(path, kind, reason, "copy or record it again") from None
 
 
 class _Stream:
-    """Minimal forward-only file object for ``gzip`` and ``tarfile``."""
+    """Minimal forward-only file object for decompression and ``tarfile``."""
 
     def __init__(self, chunks: Iterator[bytes]) -> None:
         self._chunks = chunks
@@ -260,7 +240,7 @@ def _members(archive: Source) -> Iterator[Source]:
     """Yield the regular files of a tar archive. Consume each before requesting the next."""
     count = 0
     try:
-        with tarfile.open(fileobj=_Stream(archive.unpacked()), mode="r|") as files:  # type: ignore[call-overload]  # only read() is used
+        with tarfile.open(fileobj=_Stream(archive.chunks), mode="r|") as files:  # type: ignore[call-overload]  # only read() is used
             for member in files:
                 data = files.extractfile(member) if member.isfile() else None
                 if data is None or Path(member.name).name.startswith("."):
@@ -270,31 +250,9 @@ def _members(archive: Source) -> Iterator[Source]:
                     raise make_content_error(
                         f"{archive.path} holds more than {MAX_MEMBERS:,} files"
                     )
-                yield _open_member(archive.path, member.name, data)
+                chunks = iter(partial(data.read, CHUNK), b"")
+                yield _create_source(chunks, f"{archive.path}:{member.name}")
     except tarfile.TarError as error:
         raise make_damage_error(archive.path, "tar archive", error, "copy it again") from None
     if not count:
         raise make_error(DataError, "E0803", f"{archive.path} is an archive without files")
-
-
-def _open_member(archive: str, name: str, file: IO[bytes]) -> Source:
-    digest = hashlib.sha256()
-    display_path = f"{archive}:{name}"
-
-    def chunks() -> Iterator[bytes]:
-        while chunk := file.read(CHUNK):
-            digest.update(chunk)
-            yield chunk
-
-    source = _create_source(chunks(), display_path, digest).read_head()
-    _reject_unsupported(source.head, display_path)
-    return source
-
-
-def _reject_unsupported(data: bytes, path: str) -> None:
-    file_type = next((what for magic, what in ARCHIVES.items() if data.startswith(magic)), None)
-    if file_type and not is_workbook(data):
-        raise make_content_error(
-            f"{path} is {file_type}",
-            help="extract it first; only gzip and tar are read directly",
-        )

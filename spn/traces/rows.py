@@ -39,7 +39,7 @@ from spn.traces.tables.meaning import Meaning, Reading
 from spn.traces.tables.notation import Content
 from spn.traces.tables.records import shuffle_counted
 from spn.traces.tables.roles import Sample, names_duration
-from spn.traces.tables.selection import load_columns, select_rows
+from spn.traces.tables.selection import count_merged_once, load_columns, select_rows
 from spn.traces.tables.times import Times
 
 
@@ -64,7 +64,7 @@ def read_rows(
     warn : callable, optional
         Receives a message for each row that is left out and each doubtful column.
     **options : str
-        ``where``, ``counts``, ``dates``, ``decimal`` and ``sheet``, as for :func:`spn.traces.read`.
+        ``where`` and the other options of tables, as for :func:`spn.traces.read`.
         ``censored=0`` says that durations which seem to be cut short are complete.
 
     Returns
@@ -137,6 +137,7 @@ def _read_table(sample: Sample) -> dict[str, Ints]:
         help = "a line for each step, a column for each operation"
         raise make_error(DataError, "E0803", f"{sheet.path} holds no recorded step", help=help)
     states = find_states(sample, Meaning(Reading.CELLS, tuple(columns)), None)
+    sheet = count_merged_once(sheet, columns, are_durations=True)
     loaded = load_columns(sheet, columns + counts + states)
     # The unit is meant for the columns without one. If there are none, it must agree.
     is_mixed = any(c.scale is None for c in columns)

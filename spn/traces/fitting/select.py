@@ -169,7 +169,7 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
         Description of the data for reports.
     **reading : str
         How to read a file or DataFrame: ``column``, ``unit``, ``where``, ``counts``, ``dates``,
-        ``decimal``, ``sheet``, ``format`` and ``pattern``, as for :func:`spn.read_trace`.
+        ``pattern`` and others, as for :func:`spn.read_trace`.
 
     Returns
     -------

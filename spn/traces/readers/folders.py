@@ -55,7 +55,7 @@ def _list_folder(folder: Path, is_wanted: Callable[[Path], object]) -> list[Path
 def _select_traces(files: list[Path]) -> list[Path]:
     """Return the profiler traces among the files of a folder."""
     # A trace that was unpacked for a viewer must not count twice.
-    packed = {file.with_suffix("") for file in files if file.suffix == ".gz"}
+    packed = {file.with_suffix("") for file in files if file.suffix in (".gz", ".zst")}
     files = [file for file in files if file not in packed]
     recorded = [file for file in files if _RECORDED.fullmatch(file.name)]
     if recorded and any(file.name.endswith(".recording.json") for file in files):

@@ -67,7 +67,7 @@ def _parse_table(
 ) -> tuple[Sheet, str]:
     """Return the sheet of a file and its digest. A large file is parsed again only if it changes."""
     path = Path(source.path)
-    key = source.path, read_version(path), source.head, options.get("sheet")
+    key = source.path, read_version(path), source.head, options.get("sheet"), options.get("hidden")
     if (parsed := _recent_tables.pop(key, None)) is None:
         defects: list[tuple[str, str]] = []
         sheet = open_sheet(source, options, lambda *defect: defects.append(defect))
@@ -93,7 +93,9 @@ def _make_table_reader(
         sheet, digest = _parse_table(source, options, table.problem, open_sheet)
         return build_trace(sheet, table, format_, digest)
 
-    options = {*TABLE_OPTIONS, "censored"} - (set() if format_ == "workbook" else {"sheet"})
+    options = {*TABLE_OPTIONS, "censored"} - (
+        set() if format_ == "workbook" else {"sheet", "hidden"}
+    )
     return Reader(
         name=name,
         recognises=recognises,
@@ -135,7 +137,7 @@ def read(
     Parameters
     ----------
     path : str, Path or sequence of these
-        Trace files or tar archives, optionally gzipped, or folders of them. The format is detected
+        Trace files or tar archives, also in gzip or zstd, or folders of them. The format is detected
         from the content.
     pattern : str, optional
         Read the files as training logs with this regular expression. It marks values with
@@ -148,7 +150,8 @@ def read(
         a difference such as ``"Closed - Opened"``, or ``"diff(elapsed_s)"`` for the differences
         between rows. ``unit`` (ns, us, ms, s, min, h or d) is that of durations that state none.
         Tables also take ``where`` (a condition such as ``"Agent=A1"``), ``counts`` (a column of
-        frequencies), ``dates`` (dmy, mdy or ymd), ``decimal`` (point or comma) and ``sheet``.
+        frequencies), ``dates`` (dmy, mdy or ymd), ``decimal`` (point or comma), ``day`` (such as
+        8h), and for workbooks ``sheet`` and ``hidden`` (read or skip).
         ``censored`` marks unfinished durations for :func:`spn.fit`, or is 0 if all are complete.
 
     Returns

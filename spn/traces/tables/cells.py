@@ -7,9 +7,8 @@ import math
 import re
 import unicodedata
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from decimal import Decimal
-from functools import cached_property
 
 import numpy as np
 from numpy.typing import NDArray
@@ -18,7 +17,7 @@ from spn.core.arrays import Floats, Ints
 from spn.core.errors import DataError, SpnError, make_error
 from spn.core.formatting import shorten
 from spn.core.immutable import immutable
-from spn.traces.errors import advise_option
+from spn.traces.errors import advise_option, make_meaning_error
 from spn.traces.labels import CELL_UNITS, UNITS
 from spn.traces.records import NO_TIME
 from spn.traces.tables.columns import MAX_TIME_NS, Column, make_unit_error
@@ -42,12 +41,13 @@ _AMBIGUOUS = re.compile(r"[1-9]\d{0,2}[.,]\d{3}")
 _GROUPS = str.maketrans("−", "-", SPACES)
 _RANGE = re.compile(r"[\[(]?[\d.]+ ?\w* ?(-|–|to|,) ?\d")
 _CUT_SHORT = re.compile(r"(?i)timed?[ _-]?out|\d ?\w*\+$")
-_MIN_WORKING_DAYS = 10  # cells, which calendar days would give with a probability of 3 ** -10
+_WORKING_TIME = re.compile(r"\d[wd] \d+[dhm]\b")  # as Jira and GitLab write it
+_LONGEST_SHIFT = 12  # hours
 _ISO_PART = re.compile(r"([\d.,]+)([WDHMS])")
 _MARKS = {"point": ".", "comma": ","}
 # The forms of the numbers whose digits fit into 64 bits, by their decimal mark
-_PLAIN = {m: re.compile(rf"0{{1,19}}|(?=.{{3,20}}$)0+\{m}(0+)") for m in ".,"}
-_PLAIN[""] = re.compile(r"0{1,19}()")
+_PLAIN = {m: re.compile(rf"0{{1,19}}|(?=.{{3,20}}$)0+[{m}]0+") for m in ".,"}
+_PLAIN[""] = re.compile(r"0{1,19}")
 _OTHER_MARK = {".": ",", ",": "."}
 
 
@@ -87,9 +87,9 @@ def parse_floats(texts: Sequence[str], mark: str = "") -> Floats:
 
 def _read_plain_numbers(texts: Texts, mark: str) -> Iterator[tuple[Ints, NDArray[np.uint64], int]]:
     """Yield the rows of each form such as 000.00, their digits as integers, and the decimals."""
-    for form, rows, cells in texts.group_by_form(_PLAIN[mark]):
-        positions = [i for i, character in enumerate(form[0]) if character == "0"]
-        yield rows, read_digits(cells, positions), len(form[1] or "")
+    for form, rows, cells in texts.group_by_form(_PLAIN[mark].fullmatch):
+        positions = [i for i, character in enumerate(form) if character == "0"]
+        yield rows, read_digits(cells, positions), len(form.lstrip("0")[1:])
 
 
 def _parse_each_float(texts: Sequence[str], mark: str) -> Floats:
@@ -183,7 +183,10 @@ def parse_durations(series: Series, scale: int | None) -> Ints:
     unknown (E0806) or a cell is no duration (E0807).
     """
     texts = Texts.of(series.texts)
-    mark = find_mark(replace(series, texts=texts))
+    series = replace(series, texts=texts)
+    mark = find_mark(series)
+    units = _find_units(series)
+    scale = {CELL_UNITS[name]: units[name] for name in "dw"}.get(scale or 0, scale)
     result = np.full(len(texts), NO_TIME)
     for rows, digits, decimals in _read_plain_numbers(texts, mark):
         factor, remainder = divmod(scale or 0, 10**decimals)
@@ -200,31 +203,42 @@ def parse_durations(series: Series, scale: int | None) -> Ints:
     is_plain |= exact == 0
     result[rows[is_plain]] = times[is_plain]
     rows = rows[~is_plain]
-    result[rows] = list(
-        map(_DurationReader(series, scale, mark).read, rows.tolist(), texts[rows], strict=True)
-    )
+    reader = _DurationReader(series, scale, mark, units)
+    result[rows] = list(map(reader.read, rows.tolist(), texts[rows], strict=True))
     return result
 
 
+def _find_units(series: Series) -> Mapping[str, int]:
+    """Return the units. A day has 24 hours, unless the option ``day`` or a cell suggests fewer."""
+    sheet = series.sheet
+    if "day" in sheet.options:
+        match = re.fullmatch(r"(\d+(?:\.\d+)?) ?h", sheet.options["day"])
+        day = round(float(match[1]) * UNITS["h"]) if match else 0
+        if not 0 < day <= CELL_UNITS["d"]:
+            raise make_meaning_error(f"day must be such as 8h or 24h, got {sheet.options['day']!r}")
+        lengths = {CELL_UNITS["d"]: day, CELL_UNITS["w"]: day * (5 if day < CELL_UNITS["d"] else 7)}
+        return {name: lengths.get(length, length) for name, length in CELL_UNITS.items()}
+    forms, codes = Texts.of(series.texts).forms
+    if doubtful := [code for code, form in enumerate(forms) if _WORKING_TIME.search(form)]:
+        hours = re.findall(r"\dd (\d+)h", "\n".join(series.restore_rows().texts))
+        if max(map(int, hours), default=0) < _LONGEST_SHIFT:
+            help = f"give {advise_option('day', '8h', '24h')}"
+            help = help if sheet.takes_options else "write it in hours"
+            row = int(np.argmax(codes == doubtful[0]))
+            raise series.make_error(row, "may count working days or calendar days", help, "E0806")
+    return CELL_UNITS
+
+
+@dataclass
 class _DurationReader:
     """Reader of single cells, in decimal arithmetic."""
 
-    def __init__(self, series: Series, scale: int | None, mark: str) -> None:
-        self.series = series
-        self.scale = scale
-        self.mark = mark
-        self.known = dict.fromkeys(MISSING, NO_TIME)
-        self.first_field = 0  # nanoseconds of the 3 in 3:59, once that is needed
-
-    @cached_property
-    def units(self) -> Mapping[str, int]:
-        """The units, with Jira's working days if no cell such as "3d 5h" reaches 8 hours."""
-        hours = re.findall(r"\dd (\d+)h", "\n".join(self.series.texts))
-        if len(hours) < _MIN_WORKING_DAYS or max(map(int, hours)) >= 8:
-            return CELL_UNITS
-        example = f"{self.series.column.text} never has 8 h beside its days"
-        self.series.sheet.report("days read as 8 working hours, and weeks as 5 such days", example)
-        return CELL_UNITS | {"d": 8 * UNITS["h"], "w": 40 * UNITS["h"]}
+    series: Series
+    scale: int | None
+    mark: str
+    units: Mapping[str, int]
+    known: dict[str, int] = field(default_factory=lambda: dict.fromkeys(MISSING, NO_TIME))
+    first_field: int = 0  # nanoseconds of the 3 in 3:59, once that is needed
 
     def read(self, row: int, text: str) -> int:
         if text in self.known:
@@ -270,6 +284,8 @@ class _DurationReader:
                 "if it was cut short, write how long it had lasted, and mark such rows with "
                 f"{advise_option('censored', 'COLUMN=VALUE')}"
             )
+        elif text.startswith("="):
+            help = "the formula has no value: open the file in a spreadsheet program, and save it"
         elif _RANGE.match(text):
             help = "for a histogram, write the middle of each bin"
         raise self.series.make_error(row, "is not a duration", help)

@@ -1,41 +1,91 @@
-"""Conversion of columns of dates and times to nanoseconds since 1970."""
+"""Conversion of columns of dates and times to nanoseconds since 1970.
+
+Cells that differ only in their digits have the same form, and are converted together.
+"""
 
 import re
 from collections.abc import Callable, Sequence
-from datetime import UTC, date, datetime, timedelta
-from functools import lru_cache
 
 import numpy as np
-lazy from dateutil.parser import parse
 
-from spn.core.arrays import Ints
+from spn.core.arrays import Flags, Ints
 from spn.traces.errors import advise_option
 from spn.traces.labels import CELL_UNITS, UNITS
 from spn.traces.records import NO_TIME
-from spn.traces.tables.cells import Series, read_clock
-from spn.traces.tables.columns import MAX_TIME_NS
-from spn.traces.tables.notation import (
-    CLOCK,
-    MISSING,
-    NUMERIC_DATE,
-    Content,
-    classify,
-    split_timestamp,
-)
-from spn.traces.tables.texts import Texts, read_digits
+from spn.traces.tables.cells import Series
+from spn.traces.tables.notation import MISSING, MONTHS, Content, classify, split_timestamp
+from spn.traces.tables.texts import Bytes, Texts, read_digits
 
 DAY = CELL_UNITS["d"]
-_EPOCH = datetime(1970, 1, 1)
-_EPOCH_IN_UTC = _EPOCH.replace(tzinfo=UTC)
-_MICROSECOND = timedelta(microseconds=1)
 _MEANINGS = {"dmy": "day/month/year", "mdy": "month/day/year", "ymd": "year/month/day"}
-_OFFSET = re.compile(r"([+-])(\d\d?):?(\d\d)?")
-_UTC_NAMES = ("Z", "UTC", "GMT")
-_ISO_FORM = re.compile(
-    r"(?P<local>0000-00-00(?:[ T]00:00(?::00(?:[.,]0{1,6})?)?)?)"
-    r"(?:(?<=[.,]0{6})0{1,3})?(?P<zone>(?<=.{16})(?:Z|[+-]00:?00))?"
-)
-_MAX_CLOCKS = 1 << 17  # more than the seconds of a day
+_FIRST_YEAR, _LAST_YEAR = 1824, 2115  # whose differences fit into 64 bits
+_FIRST_DAYS = np.arange("1824-01", "2116-02", dtype="M8[M]").astype("M8[D]").astype(np.int64)
+_NO_CLOCK = -2 * DAY
+
+
+class _Dates:
+    """The fields of a column's cells, before the order of day, month and year is known."""
+
+    def __init__(self, series: Series) -> None:
+        self.series = series
+        texts = Texts.of(series.texts)
+        self.numbers = np.zeros((3, len(texts)), np.int32)
+        self.is_open = np.zeros(len(texts), bool)  # The other numbers are in the order ymd.
+        self.clocks = np.full(len(texts), _NO_CLOCK)  # nanoseconds since midnight, less the offset
+        self.offsets = np.zeros(len(texts), np.int64)
+        self.zones: dict[str, int] = {}  # the first row in each; offsets count as UTC
+        self.orders = set(_MEANINGS)
+        forms, codes = texts.forms
+        self.is_present = np.array([form not in MISSING for form in forms], bool)[codes]
+        for form, rows, cells in texts.group_by_form(lambda f: classify(f) is Content.DATE):
+            # With a blank for each byte, the positions in the form are those in the cells.
+            self._read_form(re.sub("[^ -~]", lambda c: " " * len(c[0].encode()), form), rows, cells)
+
+    def _read_form(self, form: str, rows: Ints, cells: Bytes) -> None:
+        def read(span: tuple[int, int]) -> Ints:
+            return read_digits(cells, range(*span)).view(np.int64)
+
+        day, time = split_timestamp(form)
+        rest = form.replace(time[0], " " * len(time[0])) if time else form
+        spans = [number.span() for number in re.finditer("(?<!0)0000|00?", rest)]
+        widths, numbers = [end - start for start, end in spans], list(map(read, spans))
+        if name := re.search(MONTHS, day.lower()):
+            numbers = [numbers[1], np.full(len(rows), MONTHS.index(name[0]) // 4 + 1), numbers[0]]
+        elif widths[0] < 4:
+            self.is_open[rows] = True
+            self.orders -= {"mdy" * ("." in day), "ymd" * (widths[2] == 4)}  # Points follow days.
+        self.numbers[:, rows] = numbers
+        clocks, zone = np.zeros(len(rows), np.int64), ""
+        if time:
+            hours, minutes, seconds, ahead, more = (read(time.span(k)) for k in "hmsHM")
+            is_valid = (hours <= 24) & (ahead < 24) & (np.max([minutes, seconds, more], 0) < 60)
+            if time["half"]:
+                hours = hours % 12 + 12 * (time["half"] in "pP")
+            offsets = (60 * ahead + more) * (-UNITS["min"] if time["sign"] == "-" else UNITS["min"])
+            clocks = (3600 * hours + 60 * minutes + seconds) * UNITS["s"] - offsets
+            clocks += read(time.span("fraction")) * 10 ** (9 - len(time["fraction"] or ""))
+            clocks[~is_valid], self.offsets[rows] = _NO_CLOCK, offsets
+            zone = "UTC" if time["sign"] or time["zone"] in ("Z", "GMT") else time["zone"] or ""
+        self.clocks[rows] = clocks
+        self.zones[zone] = min(self.zones.get(zone, rows[0]), rows[0])
+
+    def read(self, order: str) -> tuple[Ints, dict[str, Flags]]:
+        """Return the times, and the rows that have each problem."""
+        ordered = self.numbers[[order.index(field) for field in "ymd"]]
+        stated, month, day = np.where(self.is_open, ordered, self.numbers)
+        year = np.where(stated >= 100, stated, stated + np.where(stated >= 69, 1900, 2000))
+        position = np.clip(12 * (year - _FIRST_YEAR) + month - 1, 0, len(_FIRST_DAYS) - 2)
+        days = _FIRST_DAYS[position] + day - 1
+        is_date = (month > 0) & (month <= 12) & (day > 0) & (days < _FIRST_DAYS[position + 1])
+        how = f" in the order {_MEANINGS[order]}" if self.is_open.any() else ""
+        problems = {
+            f"is not a date{how}": self.is_present & ~(is_date & (self.clocks != _NO_CLOCK)),
+            f"is not between the years {_FIRST_YEAR} and {_LAST_YEAR}": (year < _FIRST_YEAR)
+            | (year > _LAST_YEAR),
+            # Windows takes these years to be in the 20th century, and POSIX in the 21st.
+            "has a two-digit year that may be of either century": (stated >= 50) & (stated < 69),
+        }
+        return np.where(self.is_present, days * DAY + self.clocks, NO_TIME), problems
 
 
 def derive_from_dates(columns: Sequence[Series], derive: Callable[..., Ints]) -> list[Ints]:
@@ -44,176 +94,50 @@ def derive_from_dates(columns: Sequence[Series], derive: Callable[..., Ints]) ->
     A date such as 03/04/2026 has two readings. Raises DataError (E0806) if the other dates allow
     both, and `derive`, which takes one array per column, gives different results for them.
     """
-    orders, example = _list_orders(columns)
-    if len(orders) > 1 and columns[0].sheet.chosen is not None:
+    sheet, parsed = columns[0].sheet, list(map(_Dates, columns))
+    orders = [sheet.options["dates"]] if "dates" in sheet.options else _list_orders(parsed)
+    if len(orders) > 1 and sheet.chosen is not None:
         # Every selection of rows must be read in the same order.
-        whole, _ = _list_orders([series.restore_rows() for series in columns])
+        whole = _list_orders([_Dates(series.restore_rows()) for series in columns])
         orders = [order for order in orders if order in whole] or orders
-    readings = []
-    for order in orders:
-        reader = _DateReader(order)
-        readings.append([reader.read(series) for series in columns])
-    if example and not all(np.array_equal(derive(*r), derive(*readings[0])) for r in readings[1:]):
-        series, row = example
+    first, *others = ([_require_dates(dates, order) for dates in parsed] for order in orders)
+    if not all(np.array_equal(derive(*first), derive(*other)) for other in others):
+        dates = next(dates for dates in parsed if dates.is_open.any())
         problem = f"may be {' or '.join(_MEANINGS[order] for order in orders)}"
-        raise series.make_error(row, problem, f"give {advise_option('dates', *orders)}", "E0806")
-    return readings[0]
+        help = f"give {advise_option('dates', *orders)}"
+        raise dates.series.make_error(int(dates.is_open.argmax()), problem, help, "E0806")
+    zones = [(zone, d.series, row) for d in parsed for zone, row in d.zones.items()]
+    for zone, series, row in zones:
+        if zone != zones[0][0]:
+            problem = f"is in another time zone than {zones[0][1].texts[zones[0][2]]!r}"
+            help = "export all times in one zone, or with offsets such as +01:00"
+            raise series.make_error(row, problem, help)
+    return first
 
 
-def _list_orders(columns: Sequence[Series]) -> tuple[list[str], tuple[Series, int] | None]:
-    """Return the orders of day, month and year that fit all dates, and a cell that needs one."""
-    if order := columns[0].sheet.options.get("dates"):
-        return [order], None
-    dates: dict[tuple[str, ...], tuple[Series, int]] = {}
-    known = set()
-    for series in columns:
-        texts = Texts.of(series.texts)
-        forms, codes = texts.forms
-        rows = np.flatnonzero(np.array([form[:5] != "0000-" for form in forms], dtype=bool)[codes])
-        for row, text in zip(rows.tolist(), texts[rows], strict=True):
-            if text.partition(" ")[0] not in known:
-                match = NUMERIC_DATE.search(text)
-                if match and len(match[1]) < 4:
-                    dates.setdefault(match.groups(), (series, row))
-                    known.add(match[0])
-    if not dates:
-        return ["ymd"], None
-    first, marks, second, third = (set(fields) for fields in zip(*dates, strict=True))
-    possible = {
-        "dmy": max(map(int, second)) <= 12,
-        "mdy": max(map(int, first)) <= 12 and marks != {"."},  # Points follow the day.
-        # A year of two digits changes less often than the day.
-        "ymd": max(map(len, third)) <= 2
-        and max(map(int, second)) <= 12
-        and len(first) < len(third),
-    }
-    return [order for order in possible if possible[order]] or ["dmy"], next(iter(dates.values()))
+def _list_orders(parsed: Sequence[_Dates]) -> list[str]:
+    """Return the orders of day, month and year that fit all dates, or else the closest."""
+    first, _, third = np.hstack([dates.numbers[:, dates.is_open] for dates in parsed])
+    if not len(first):
+        return ["ymd"]
+    orders = [order for order in _MEANINGS if all(order in dates.orders for dates in parsed)]
+    faults = {o: sum(next(iter(d.read(o)[1].values())).sum() for d in parsed) for o in orders}
+    fitting = [order for order in orders if faults[order] == min(faults.values())]
+    # A year of two digits changes less often than the day.
+    is_year_last = np.count_nonzero(np.bincount(first)) >= np.count_nonzero(np.bincount(third))
+    return [order for order in fitting if not (order == "ymd" and is_year_last)] or fitting
+
+
+def _require_dates(dates: _Dates, order: str) -> Ints:
+    times, problems = dates.read(order)
+    for problem, rows in problems.items():
+        if rows.any():
+            help = "write it like 2026-03-13 23:31:51, or leave the cell empty"
+            raise dates.series.make_error(int(rows.argmax()), problem, help)
+    return times
 
 
 def read_offset(series: Series) -> int:
     """Return the nanoseconds by which the first stated local time is ahead of UTC."""
     text = next((text for text in series.texts if text not in MISSING), "")
-    _, time = split_timestamp(text)
-    return _parse_offset(time["offset"]) if time and time["offset"] else 0
-
-
-def _parse_offset(text: str) -> int:
-    match = _OFFSET.match(text)
-    assert match
-    return (60 * int(match[2]) + int(match[3] or 0)) * UNITS["min"] * (-1 if match[1] == "-" else 1)
-
-
-class _DateReader:
-    """Reader of dates whose time zones must be comparable."""
-
-    def __init__(self, order: str) -> None:
-        self.order = order
-        self.zones: dict[str, str] = {}  # the first cell in each; offsets count as UTC
-        # A day and a time of day recur much more often than the two together.
-        self.days: dict[str, int] = {}
-        self.clocks: dict[str, tuple[int, str]] = {}
-
-    def read(self, series: Series) -> Ints:
-        if (plain := self._read_iso(Texts.of(series.texts))) is not None:
-            return plain
-        times = []
-        for row, text in enumerate(series.texts):
-            if text in MISSING:
-                times.append(NO_TIME)
-                continue
-            try:
-                time, zone = self._parse(text)
-            except ValueError, OverflowError:
-                help = "write it like 2026-03-13 23:31:51, or leave the cell empty"
-                is_numeric = NUMERIC_DATE.match(text) and not text[:4].isdigit()
-                order = f" in the order {_MEANINGS[self.order]}" if is_numeric else ""
-                raise series.make_error(row, f"is not a date{order}", help) from None
-            if abs(time) >= MAX_TIME_NS:
-                help = "leave the cell empty if the time is unknown"
-                raise series.make_error(row, "is not between the years 1824 and 2115", help)
-            if zone not in self.zones:
-                self.zones[zone] = text
-                if len(self.zones) > 1:
-                    problem = f"is in another time zone than {next(iter(self.zones.values()))!r}"
-                    help = "export all times in one zone, or with offsets such as +01:00"
-                    raise series.make_error(row, problem, help)
-            times.append(time)
-        return np.array(times, dtype=np.int64)
-
-    def _read_iso(self, texts: Texts) -> Ints | None:
-        """Convert a whole column at once, if it has only valid, comparable times in ISO 8601."""
-        forms, _ = texts.forms
-        if not all(_ISO_FORM.fullmatch(form) or form in MISSING - {"#DIV/0!"} for form in forms):
-            return None
-        times = np.full(len(texts), NO_TIME)
-        zones = dict(self.zones)
-        for form, rows, cells in texts.group_by_form(_ISO_FORM):
-            zones.setdefault("UTC" if form["zone"] else "", texts[rows[0]])
-            if "," in form[0]:
-                cells[:, form[0].index(",")] = ord(".")
-            local = cells[:, : form.end("local")].view(f"S{form.end('local')}")[:, 0]
-            try:
-                microseconds = local.astype("datetime64[us]").view(np.int64)
-            except ValueError:
-                return None
-            if len(zones) > 1 or np.abs(microseconds).max() >= (MAX_TIME_NS - DAY) / 1000:
-                return None
-            times[rows] = microseconds * 1000
-            if form["zone"] not in (None, "Z"):
-                sign = form.start("zone")
-                hours, minutes = (read_digits(cells, (i, i + 1)) for i in (sign + 1, -2))
-                if hours.max() >= 24 or minutes.max() >= 60:
-                    return None
-                offsets = (60 * hours + minutes).astype(np.int64) * UNITS["min"]
-                times[rows] += offsets if form[0][sign] == "-" else -offsets
-        self.zones = zones
-        return times
-
-    def _parse(self, text: str) -> tuple[int, str]:
-        day, _, clock = text.partition(" ")
-        if day in self.days and (known := self.clocks.get(clock)):
-            return self.days[day] + known[0], known[1]
-        try:
-            moment = datetime.fromisoformat(text)
-        except ValueError:
-            time, zone = self._parse_freely(text)
-            if len(self.clocks) < _MAX_CLOCKS and NUMERIC_DATE.fullmatch(day):
-                self.days[day] = _parse_day(day, self.order)
-                self.clocks[clock] = time - self.days[day], zone
-            return time, zone
-        epoch, zone = (_EPOCH_IN_UTC, "UTC") if moment.tzinfo else (_EPOCH, "")
-        return (moment - epoch) // _MICROSECOND * 1000, zone
-
-    def _parse_freely(self, text: str) -> tuple[int, str]:
-        day, time = split_timestamp(text)
-        start = _parse_day(day, self.order)
-        if time is None:
-            return start, ""
-        start += _parse_time_of_day(time["clock"])
-        if time["offset"]:
-            return start - _parse_offset(time["offset"]), "UTC"
-        return start, "UTC" if time["zone"] in _UTC_NAMES else time["zone"] or ""
-
-
-@lru_cache(maxsize=_MAX_CLOCKS)
-def _parse_time_of_day(text: str) -> int:
-    clock = CLOCK.fullmatch(text)
-    if clock is None or int(clock["first"]) > 24:
-        raise ValueError(text)
-    return round(read_clock(clock))
-
-
-@lru_cache(maxsize=1 << 14)
-def _parse_day(text: str, order: str) -> int:
-    if match := NUMERIC_DATE.fullmatch(text):
-        keys = "ymd" if len(match[1]) == 4 else order
-        fields = dict(zip(keys, map(int, match.group(1, 3, 4)), strict=True))
-        year = fields["y"]
-        if year < 100:
-            year += 1900 if year >= 69 else 2000  # as POSIX says
-        day = date(year, fields["m"], fields["d"])
-    elif classify(text) is Content.DATE:
-        day = parse(text, dayfirst=True).date()
-    else:
-        raise ValueError(text)
-    return (day - _EPOCH.date()).days * DAY
+    return int(_Dates(Series(series.sheet, series.column, [text], [0])).offsets[0])

@@ -10,6 +10,7 @@ from spn.traces.tables.texts import PADDING, Texts, pack
 
 Row = tuple[int, list[str]]  # line number and cells
 
+MAX_COLUMNS = 16_384  # as in Excel
 _BATCH = 500  # rows; more would give the garbage collector work
 
 
@@ -65,6 +66,7 @@ class Grid:
         self._data += PADDING
         self.lines = np.concatenate(lines)
         self._heads: dict[int, list[str]] = {}
+        self.merged: dict[int, dict[int, int]] = {}  # by column and line: where its cell begins
 
     def read_column(self, index: int, rows: Ints | None = None) -> Texts:
         """Return the cells of one column, in all rows or in some, which must be ascending."""

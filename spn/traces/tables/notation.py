@@ -35,16 +35,20 @@ CLOCK = re.compile(
     r"(?P<first>\d+):(?P<second>[0-5]\d)(?::(?P<third>[0-5]\d))?(?P<fraction>[.,]\d+)?"
     r"(?:\s*(?P<half>[ap])\.?m\.?)?"
 )
-TIME_OF_DAY = re.compile(
-    r"(?i)(?:T|:|,?\s+(?:(?:at|@|-)\s+)?)(?P<clock>\d\d?:\d\d(?::\d\d(?:[.,]\d+)?)?(?:\s*[ap]\.?m\.?)?)"
-    r"\s*(?P<zone>(?-i:[A-Z]{1,5}))?\s*(?P<offset>[+-]\d\d?:?(?:\d\d)?)?(?: (?-i:[A-Z]{3,5}))?"
+# H and M are those of the offset.
+_TIME_OF_DAY = re.compile(
+    r"(?i)(?:T|:|,?\s+(?:(?:at|@|-)\s+)?)(?P<h>\d\d?)(?::|(?<=\dT\d\d))(?P<m>\d\d)"
+    r"(?::?(?P<s>\d\d)(?:[.,](?P<fraction>\d{1,9})\d*)?)?(?:\s*(?P<half>[ap])\.?m\.?)?\s*"
+    r"(?P<zone>(?-i:[A-Z]{1,5}))?\s*(?:(?P<sign>[+-])(?P<H>\d\d?):?(?P<M>\d\d)?)?(?: (?-i:[A-Z]{3,5}))?"
 )
-NUMERIC_DATE = re.compile(r"(\d{4}|\d\d?)([-/.]) ?(\d\d?)\2 ?(\d{4}|\d\d?)")
-_MONTH = "(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*"
+MONTHS = "jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec"
+_MONTH = f"(?:{MONTHS})[a-z]*"
 _DAY = r"\d\d?(?:st|nd|rd|th)?"
-_NAMED_DATE = re.compile(rf"(?i)(?:{_DAY}\W*{_MONTH}\W*|{_MONTH}\W+{_DAY}\W+)(?:\d\d){{1,2}}")
+_DATE = re.compile(
+    r"(?i)\d{8}|\d{4}([-/.]) ?\d\d?\1 ?\d\d?|\d\d?([-/.]) ?\d\d?\2 ?(?:\d{4}|\d\d?)|"
+    rf"(?:{_DAY}\W*{_MONTH}\W*|{_MONTH}\W+{_DAY}\W+)(?:\d\d){{1,2}}"
+)
 _WEEKDAY = re.compile(r"(?i)^(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*\W+")
-_COMPACT_DATE = re.compile(r"\d{8}T\d{4,6}Z?")
 
 
 class Content(Enum):
@@ -68,7 +72,7 @@ def is_number(text: str) -> bool:
 
 def split_timestamp(text: str) -> tuple[str, re.Match[str] | None]:
     """Return the date in a cell without its weekday, and the time of day if there is one."""
-    time = TIME_OF_DAY.search(text)
+    time = _TIME_OF_DAY.search(text)
     date = f"{text[: time.start()]} {text[time.end() :]}" if time else text
     return _WEEKDAY.sub("", date.strip()), time
 
@@ -84,9 +88,7 @@ def classify(text: str) -> Content:
         return Content.DURATION if clock["days"] else Content.CLOCK
     if _AMOUNTS.fullmatch(text) or (ISO_DURATION.fullmatch(text) and text[-1].isalpha()):
         return Content.DURATION
-    date, _ = split_timestamp(text)
-    is_date = any(form.fullmatch(date) for form in (NUMERIC_DATE, _NAMED_DATE, _COMPACT_DATE))
-    return Content.DATE if is_date else Content.TEXT
+    return Content.DATE if _DATE.fullmatch(split_timestamp(text)[0]) else Content.TEXT
 
 
 def is_value(text: str) -> bool:

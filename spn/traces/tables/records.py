@@ -49,7 +49,7 @@ from spn.traces.tables.limits import MIN_LEVELS
 from spn.traces.tables.meaning import Meaning, Reading, find_meaning
 from spn.traces.tables.notation import MISSING, is_number
 from spn.traces.tables.roles import Roles, Sample, find_roles, find_work_rates
-from spn.traces.tables.selection import load_columns, select_rows
+from spn.traces.tables.selection import count_merged_once, load_columns, select_rows
 from spn.traces.tables.sheet import Report, Sheet
 from spn.traces.tables.steps import with_ranks_and_steps
 from spn.traces.tables.texts import Texts
@@ -70,6 +70,9 @@ def build_trace(sheet: Sheet, table: Table, format_: str, digest: str) -> Trace:
     refuse_buckets(sheet)
     sample = Sample(select_rows(sheet))
     meaning = find_meaning(sample)
+    if sheet.grid.merged:
+        are_cells = meaning.reading is Reading.CELLS
+        sample = Sample(count_merged_once(sample.sheet, meaning.columns, are_durations=are_cells))
     roles = find_roles(sample, meaning.columns)
     counts = _find_counts(sample)
     censored, relation, value = find_censoring(sample, meaning)

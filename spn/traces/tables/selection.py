@@ -21,6 +21,8 @@ _CONDITION = re.compile(r"\s*(.+?)\s*(==?|!=|[<>]=?)\s*(.*?)\s*")
 # The word is part of a value, as in "Team=R and D", unless another condition follows.
 _AND = re.compile(r"\s+and\s+(?=(?:(?!\sand\s)[^=<>])+[=<>])")
 _ORDERS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
+# sacct adds who cancelled a job, and cuts a state to its width of 10.
+_SLURM_STATE = re.compile(r"([A-Z_]{9})(?:\+| by \d*\+?)")
 _LISTED_VALUES = 10
 
 
@@ -29,18 +31,21 @@ def select_rows(sheet: Sheet) -> Sheet:
 
     Raises DataError if the condition is invalid (E0806), or no row meets it (E0803).
     """
+    whole = sheet
     for text, column, relation, value in list_conditions(sheet):
         texts = sheet.read_column(column.index)
         if relation in _ORDERS:
             kept = _compare(Series(sheet, column, texts, sheet.lines), relation, value)
         else:
-            kept = texts.test(make_matcher(relation, value))
+            kept = texts.test(matches := make_matcher(relation, value))
         sheet = sheet.select(kept)
+        seen = list_first(texts[:EXAMINED_ROWS].distinct[0], _LISTED_VALUES)
+        help = f"the column {column.text} has {seen}"
         if not kept.any():
-            seen, _ = texts[:EXAMINED_ROWS].distinct
-            help = f"the column {column.text} has {list_first(seen, _LISTED_VALUES)}"
             raise make_error(DataError, "E0803", f"no row of {sheet.path} has {text}", help=help)
-    return _leave_out_job_steps(sheet, parse_header(sheet.titles))
+        if relation == "!=" and value and whole.read_column(column.index).test(matches).all():
+            sheet.report(f"{text} excludes no row", help)
+    return _leave_out_job_steps(whole, sheet)
 
 
 def list_conditions(sheet: Sheet) -> Iterator[tuple[str, Column, str, str]]:
@@ -50,14 +55,27 @@ def list_conditions(sheet: Sheet) -> Iterator[tuple[str, Column, str, str]]:
         yield text, find_column(parse_header(sheet.titles), name, sheet.path), relation, value
 
 
-def _leave_out_job_steps(sheet: Sheet, header: Sequence[Column]) -> Sheet:
+def _leave_out_job_steps(whole: Sheet, sheet: Sheet) -> Sheet:
     """Keep one row for each job of Slurm, whose sacct also lists its steps, such as 5000.batch."""
-    for column in (c for c in header if c.text in ("JobID", "JobIDRaw")):
-        is_step = sheet.read_column(column.index).test(lambda text: "." in text)
-        if 0 < is_step[:EXAMINED_ROWS].sum() < sheet.sample_size:
-            sheet.report("steps of jobs, left out", f"from line {sheet.lines[is_step.argmax()]}")
-            return sheet.select(~is_step)
-    return sheet
+    columns = {title: index for index, title in enumerate(sheet.titles)}
+    if (index := columns.get("JobID", columns.get("JobIDRaw"))) is None:
+        return sheet
+    ids = whole.read_column(index)
+    is_step = ids.test(lambda text: "." in text)
+    is_cut = ids.test(lambda text: text.endswith("+") and "[" not in text) & ~is_step
+    if (index := columns.get("Partition", columns.get("User"))) is not None:  # A step has neither.
+        is_step |= is_cut & ~whole.read_column(index).test(bool)
+    else:
+        jobs = np.maximum.accumulate(np.where(is_cut, 0, np.arange(len(ids))))
+        names = sheet.read_column(columns["JobName"]).distinct[0] if "JobName" in columns else None
+        for row in np.flatnonzero(is_cut).tolist():
+            is_step[row] = not is_cut[jobs[row]] and ids[int(jobs[row])].startswith(ids[row][:-1])
+            if not is_step[row] and (names is None or {"batch", "extern"} & set(names)):
+                where = f"{sheet.path}, line {whole.lines[row]}"
+                message = f"{where}: the ID {ids[row]} is cut off, so it may be of a job or a step"
+                raise make_meaning_error(message, help="run sacct with -P, which cuts nothing off")
+    is_job = ~np.isin(sheet.lines, whole.lines[is_step])
+    return sheet.select(is_job) if is_job.any() and not is_job.all() else sheet
 
 
 def parse_condition(text: str) -> tuple[str, str, str]:
@@ -78,7 +96,13 @@ def make_matcher(relation: str, value: str) -> Callable[[str], bool]:
     values = {normalise(part.strip()) for part in (value, *value.split("|"))}
     if not value:
         values |= set(map(normalise, MISSING))
-    return lambda text: (normalise(text) in values) == (relation != "!=")
+
+    def is_named(text: str) -> bool:
+        state = _SLURM_STATE.fullmatch(text)
+        cut = {v[:9] for v in values if state and " " not in v}
+        return normalise(text) in values or bool(state and state[1].lower() in cut)
+
+    return lambda text: is_named(text) == (relation != "!=")
 
 
 def _compare(series: Series, relation: str, value: str) -> Flags:
@@ -109,3 +133,17 @@ def load_columns(sheet: Sheet, columns: Iterable[Column]) -> dict[Column, Series
     return {
         c: Series(sheet, c, sheet.read_column(c.index), sheet.lines) for c in dict.fromkeys(columns)
     }
+
+
+def count_merged_once(sheet: Sheet, columns: Sequence[Column], *, are_durations: bool) -> Sheet:
+    """Leave out the rows whose cells in some columns are all merged with those above."""
+    merged = [sheet.grid.merged.get(column.index, {}) for column in columns]
+    if not any(merged):
+        return sheet
+    tops = [[own.get(line, line) for line in sheet.lines.tolist()] for own in merged]
+    is_new = np.diff(tops, prepend=0) > 0
+    if are_durations and (is_mixed := is_new.any(axis=0) != is_new.all(axis=0)).any():
+        where = f"{sheet.path}, line {sheet.lines[is_mixed.argmax()]}"
+        message = f"{where}: only some of the durations are merged with those above"
+        raise make_meaning_error(message, help="give each row its own durations")
+    return sheet.select(is_new.any(axis=0))

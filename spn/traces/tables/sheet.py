@@ -25,7 +25,7 @@ Report = Callable[..., object]  # takes the arguments of `Table.problem`
 
 TOP_ROWS = 100  # in which the header is looked for
 EXAMINED_ROWS = 20_000  # from which the meaning of the columns is inferred
-TABLE_OPTIONS = ("column", "unit", "where", "counts", "dates", "decimal", "sheet")
+TABLE_OPTIONS = ("column", "unit", "where", "counts", "dates", "decimal", "day", "sheet", "hidden")
 _CHOICES = {"dates": ("dmy", "mdy", "ymd"), "decimal": ("point", "comma")}
 _CLEAR_RUN = 3  # rows of data that show that the row above them is a header
 _ANY_SUMMARY = re.compile(

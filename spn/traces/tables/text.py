@@ -1,25 +1,25 @@
-"""Tables in text files: CSV with any usual separator, Markdown, and aligned columns."""
+"""Tables in text files: CSV with any usual separator, Markdown, and underlined columns."""
 
 import csv
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from itertools import chain, islice, zip_longest
-from operator import length_hint
+from itertools import chain, islice, pairwise
 
 from spn.core.errors import DataError, SpnError, make_error
 from spn.core.escapes import unescape_cell
-from spn.traces.files import HEAD, Options, Source, decode_head, split_lines
+from spn.traces.errors import make_content_error
+from spn.traces.files import HEAD, MAX_LINE, Options, Source, decode_head, split_lines
 from spn.traces.tables.columns import is_known_column, parse_header
-from spn.traces.tables.grid import Batch, Row
+from spn.traces.tables.grid import MAX_COLUMNS, Batch, Row
 from spn.traces.tables.notation import is_number, is_value
 from spn.traces.tables.plain_lines import split_plain_lines
 from spn.traces.tables.sheet import TOP_ROWS, Report, Sheet, find_header, separate_header
 
 _SEPARATORS = "\t;|,"  # The earlier ones are less likely to be part of a cell.
-_BLANKS = " "  # as a separator, any run of them
-_WHOLE_LINE = "\n"
-_RULE = re.compile(r"[-=:+| \t]*(?:--|==|\|)[-=:+| \t]*|\s*```\w*")
+_UNDERLINED = "\x1f"  # put between the cells of underlined columns
+_WHOLE_LINE = "\0"  # occurs in no text
+_RULE = re.compile(r"[-=:+| \t]*(?:--|==|\|)[-=:+| \t]*|\s*```\w*|sep=.*")
 _UNDERLINES = re.compile(r" *-{2,}( +-{2,})+ *")
 _LONGEST_NAME = 60  # characters, and words
 _MAX_WORDS = 4
@@ -30,7 +30,7 @@ def _preview(head: bytes) -> list[list[str]] | None:
     text = decode_head(head[: HEAD + 1])
     if not text or text.lstrip()[:1] in ("{", "<"):
         return None
-    return _Splitter(text.splitlines()[: 2 * TOP_ROWS], "", lambda *_: None).preview()
+    return _Splitter(text.splitlines()[: 2 * TOP_ROWS], "").preview()
 
 
 def has_column_of_durations(head: bytes) -> bool:
@@ -48,6 +48,8 @@ def recognises(head: bytes) -> bool:
         return False
     if not rows:
         return True  # only comments, or an open quote: reading reports this
+    if _are_aligned(rows):
+        return True
     position = find_header(rows)
     if position is None:
         values = sum(map(is_value, rows[0]))
@@ -72,40 +74,49 @@ def _is_name(text: str) -> bool:
 
 def open_sheet(source: Source, options: Options, report: Report) -> Sheet:
     """Split a text file into headings and rows."""
-    passages = source.passages()
+    csv.field_size_limit(max(csv.field_size_limit(), MAX_LINE))
+    path, passages = source.path, source.passages()
     first = ""
     while len(top := split_lines(first)) < 2 * TOP_ROWS and (passage := next(passages, "")):
         first += passage
-    splitter = _Splitter(top[: 2 * TOP_ROWS], source.path, report)
-    batches = splitter.split_passages(chain([first], passages))
-    titles, grid = separate_header(batches, source.path, report)
+    if any(line.count(s) >= MAX_COLUMNS for line in top[:2] for s in _SEPARATORS):
+        message = f"{path} has more than {MAX_COLUMNS:,} columns"
+        raise make_content_error(message, help="write one row for each measurement")
+    splitter = _Splitter(top[: 2 * TOP_ROWS], path)
+    if _are_aligned(splitter.preview()):
+        message = f"the columns of {path} are aligned with blanks, which may also be part of a cell"
+        help = "save it as CSV, or underline each heading with dashes as wide as its column"
+        raise make_content_error(message, help=help)
+    batches = splitter.split_passages(chain([first], passages), report)
+    titles, grid = separate_header(batches, path, report)
+    separator = splitter.separator
     return Sheet(
-        path=source.path,
-        titles=titles,
-        grid=grid,
-        options=options,
-        report=report,
-        separator=splitter.separator,
+        path=path, titles=titles, grid=grid, options=options, report=report, separator=separator
     )
 
 
 class _Splitter:
     """The notation of a file, as its first lines show it."""
 
-    def __init__(self, top: Sequence[str], path: str, report: Report) -> None:
+    def __init__(self, top: Sequence[str], path: str) -> None:
         self.top = top
         self.path = path
-        self.report = report
-        # A label such as #1001 looks like a comment.
-        labels = sum(re.match(r"#\w", line) is not None for line in top)
-        self.comment = re.compile(r"#(?!\w)" if 2 * labels >= len(top) else r"#(?!N/A)")
+        # A label such as #1001 looks like a comment, and so does an error such as #DIV/0!.
+        has_labels = 2 * sum(re.match(r"#\w", line) is not None for line in top) >= len(top)
+        self.comment = re.compile(r"\s*#(?!\w)" if has_labels else r"\s*#(?!N/A|[A-Z/0]+[!?])")
+        self.comments: list[tuple[int, str]] = []
         self.header_line = 0  # of a header that looks like a comment
-        self.separator = _WHOLE_LINE
-        self.commas = 0  # in the latest row
-        # Where each column begins, if its heading is underlined, as by Slurm and SQL Server.
-        underlines = next(filter(_UNDERLINES.fullmatch, top[:TOP_ROWS]), "")
-        self.starts = [0, *(gap.end() - 1 for gap in re.finditer("- +-", underlines))]
-        self._choose_separator()
+        # Outside Markdown, a line that begins with a bar has an empty first cell.
+        barred = [line.lstrip() for line in top if "|" in line]
+        has_rule = any("--" in line and _RULE.fullmatch(line) for line in barred)
+        self.has_borders = all(line[0] == "|" for line in barred[: 1 if has_rule else None])
+        self.is_markdown = has_rule or self.has_borders
+        # Slurm and SQL Server underline each column. A long cell shifts the later ones.
+        underlines = next(filter(_UNDERLINES.fullmatch, top), "")
+        starts = [0, *(gap.end() - 1 for gap in re.finditer("- +-", underlines))]
+        cells = (rf"(.{{0,{end - start - 1}}}\S*) ?" for start, end in pairwise(starts))
+        self.columns = re.compile("".join(cells) + "(.*)")
+        self._choose_separator(bool(underlines))
         rows = self.preview()
         if rows and find_header(rows) is None:
             self._find_commented_header(len(rows[0]))
@@ -114,34 +125,34 @@ class _Splitter:
         """Return the cells of the first rows, as far as they are valid."""
         rows = []
         with suppress(SpnError):
-            for _, cells in islice(self._split(list(self.top), 1, None), TOP_ROWS):
+            for _, cells in islice(self._split(list(self.top), 1, iter(())), TOP_ROWS):
                 rows.append(cells)
         return rows
 
-    def _choose_separator(self) -> None:
+    def _choose_separator(self, is_underlined: bool) -> None:
         """Take the separator that yields the most values, and else the most cells."""
-        text = "".join(self.top)
+        found = filter("".join(self.top).__contains__, _SEPARATORS)
         previews = {}
-        for self.separator in (*(s for s in _SEPARATORS if s in text), _WHOLE_LINE):
+        for self.separator in (*found, *_UNDERLINED * is_underlined, _WHOLE_LINE):
             previews[self.separator] = self.preview()
-        values = {s: sum(map(is_value, chain(*rows))) for s, rows in previews.items()}
-        whole = [cells[0] for cells in previews[_WHOLE_LINE]]
-        best = max(
-            values, key=lambda s: (values[s], 0 if any(values.values()) else _count(previews[s]))
+        cells = {separator: list(chain(*rows)) for separator, rows in previews.items()}
+        values = {separator: sum(map(is_value, cells[separator])) for separator in cells}
+        self.separator = max(
+            cells, key=lambda s: values[s] if any(values.values()) else len(cells[s])
         )
-        if best == "," and _is_one_column(previews[","], whole):
-            best = _WHOLE_LINE
-        self.separator = best
-        if 2 * values[best] < len(whole) and 2 * _count(previews[best]) < 3 * len(whole):
-            self.separator = _BLANKS
-            rows = self.preview()
-            if not (rows and _are_aligned(rows)):
-                self.separator = best
+        lines = cells[_WHOLE_LINE]
+        if self.separator == "," and _is_one_column(previews[","], lines):
+            self.separator = _WHOLE_LINE
+        # NumPy puts blanks between numbers, where they cannot be part of a cell such as 1 000.
+        words = [line.split() for line in lines]
+        if self.separator == _WHOLE_LINE and not all(map(is_value, lines[1:])):
+            is_regular = len(set(map(len, words))) == 1 and all(map(is_number, chain(*words[1:])))
+            self.separator = " " if is_regular else _WHOLE_LINE
 
     def _find_commented_header(self, width: int) -> None:
         """Accept a header such as "#,latency", or "# step,time_ms" as NumPy writes it."""
         for number, line in enumerate(self.top, 1):
-            if line.strip() and not self.comment.match(line.lstrip()):
+            if line.strip() and not self.comment.match(line):
                 return
             previous = self.header_line
             self.header_line = number
@@ -150,117 +161,87 @@ class _Splitter:
             if not (is_header and line.strip() and all(map(_is_name, titles))):
                 self.header_line = previous
 
-    def split_passages(self, passages: Iterator[str]) -> Iterator[Batch]:
+    def split_passages(self, passages: Iterator[str], report: Report) -> Iterator[Batch]:
         """Yield the rows of each passage of a text."""
-        number = 1
-        self.commas = 0
-        may_be_plain = self.separator not in (_BLANKS, "|")
+        number, separator = 1, self.separator
+        may_be_plain = separator in "\t;,\0" or (separator == "|" and not self.is_markdown)
+        gaps = max(map(len, self.preview()), default=0) - 1
         for passage in passages:
-            if may_be_plain and (block := split_plain_lines(passage, self.separator, number)):
-                self.commas = block.starts.shape[1] - 1
+            if may_be_plain and (block := split_plain_lines(passage, separator, number)):
                 yield block
                 number += len(block)
-            else:
-                lines = split_lines(passage)
-                yield list(self._split(lines, number, passages))
-                number += len(lines)
+                continue
+            lines, self.comments = split_lines(passage), []
+            yield list(self._split(lines, number, passages))
+            for position, line in self.comments:
+                if line.count(separator) == gaps > 0 and line[1] != " ":
+                    report("row that starts with #, left out as a comment", f"line {position}")
+            number += len(lines)
 
-    def _split(self, lines: list[str], first: int, passages: Iterator[str] | None) -> Iterator[Row]:
+    def _split(self, lines: list[str], first: int, passages: Iterator[str]) -> Iterator[Row]:
         """Yield the rows that are not empty, each with the number of its first line.
 
-        While a quote is open, further `passages` are added to the `lines`. A preview has none.
+        While a quote is open, further `passages` are added to the `lines`.
         """
-        separator = self.separator
-        remaining = iter(lines)
-        numbered = enumerate(remaining, first)
+        start = 0  # the first line of the row that is being read
 
-        def take_line() -> str | None:
-            if passages and not length_hint(remaining):
-                lines.extend(split_lines(next(passages, "")))
-            return next(numbered, (0, None))[1]
+        def feed() -> Iterator[str]:
+            nonlocal start
+            for number, line in enumerate(lines, first):
+                text = line if start else self._prepare(line, number)
+                start = start or number
+                yield f"{text}\n"
+                if start and number + 1 == first + len(lines):
+                    lines.extend(split_lines(next(passages, "")))
+            if start:
+                raise csv.Error
 
-        split_quoted = _make_quote_reader(take_line, separator, self.path)
-        for number, raw in numbered:
-            line = raw
-            if not (raw[:1].isalnum() or raw[:1] == '"') or raw.startswith("sep="):
-                line = raw.lstrip("\ufeff")  # Each of several joined files may have this mark.
-                if number == self.header_line:
-                    line = re.sub(r"^\s*#\s+(?!of )", "", line)
-                elif self.comment.match(line.lstrip()):
-                    if passages and self.commas == line.count(separator) > 0 and line[1] != " ":
-                        self.report(
-                            "row that starts with #, left out as a comment", f"line {number}"
-                        )
-                    continue
-                elif _RULE.fullmatch(line) or line.startswith("sep="):
-                    continue
-            if separator == _BLANKS:
-                cells = self._split_aligned(line)
-            elif separator == "|":
-                cells = _strip_markdown(line, split_quoted(number, line.replace("\\|", "¦")))
-            else:
-                cells = split_quoted(number, line) if '"' in line else line.split(separator)
-            if "'" in line:
-                cells = list(map(unescape_cell, cells))
-            if any(cells := list(map(str.strip, cells))):
-                self.commas = len(cells) - 1
-                yield number, cells
-
-    def _split_aligned(self, line: str) -> list[str]:
-        # A cell that is wider than its underline has shifted the others.
-        if len(self.starts) > 1 and all(
-            line[start - 1 : start] in " " for start in self.starts[1:]
-        ):
-            return [line[start:end] for start, end in zip_longest(self.starts, self.starts[1:])]
-        return re.split(r"(?<!\d-\d\d)\s+|\s+(?!\d\d?:\d\d)", line.strip())  # not in a timestamp
-
-
-def _strip_markdown(line: str, cells: list[str]) -> list[str]:
-    """Remove the borders of a row, and the emphasis in its cells."""
-    if line.lstrip().startswith("|"):
-        cells = cells[1 : -1 if line.rstrip().endswith("|") else None]
-    return [cell.strip().strip("*`") for cell in cells]
-
-
-def _make_quote_reader(
-    take_line: Callable[[], str | None], separator: str, path: str
-) -> Callable[[int, str], list[str]]:
-    """Return a function that splits a line with quotes, and takes further lines while one is open."""
-    pending: list[str] = []
-
-    def feed() -> str:
-        line = pending.pop() if pending else take_line()
-        if line is None:
-            raise csv.Error
-        return f"{line}\n"
-
-    delimiter = "\x1f" if separator in (_WHOLE_LINE, _BLANKS) else separator
-    reader = csv.reader(iter(feed, None), delimiter=delimiter, skipinitialspace=True)
-
-    def split(number: int, line: str) -> list[str]:
-        pending.append(line)
+        quote = None if self.separator == _UNDERLINED else '"'
         try:
-            return next(reader)
+            for row in csv.reader(
+                feed(), delimiter=self.separator, quotechar=quote, skipinitialspace=True
+            ):
+                number, start = start, 0
+                cells = map(unescape_cell, row) if "'" in "".join(row) else row
+                if any(stripped := list(map(str.strip, cells))):
+                    yield number, stripped
         except csv.Error:
-            message = f"{path}, line {number}: a double quote is not closed"
+            message = f"{self.path}, line {start}: a double quote is not closed"
             help = 'close it, or write a quote within a quoted cell as ""'
             raise make_error(DataError, "E0807", message, help=help) from None
 
-    return split
+    def _prepare(self, line: str, number: int) -> str:
+        """Return a line as CSV, or nothing if it is a comment or a rule."""
+        if not line[:1].isalnum() or line.startswith("sep="):
+            line = line.lstrip("\ufeff")  # Each of several joined files may have this mark.
+            if number == self.header_line:
+                line = re.sub(r"^\s*#\s+(?!of )", "", line)
+            elif self.comment.match(line):
+                self.comments.append((number, line))
+                return ""
+            elif _RULE.fullmatch(line):
+                return ""
+        if self.separator == _UNDERLINED:
+            # Programs disagree on the width of other characters than ASCII.
+            is_uneven = not line.isascii() and len(line.split()) == self.columns.groups
+            return _UNDERLINED.join(line.split() if is_uneven else self.columns.findall(line)[0])
+        if self.separator == "|" and self.is_markdown:
+            line = re.sub(r"[*`]+(?= *(\||$))|(^|(?<=\|)) *[*`]+", "", line.replace("\\|", "¦"))
+            return line.strip().removeprefix("|").removesuffix("|") if self.has_borders else line
+        return line.strip() if self.separator == " " else line
 
 
 def _are_aligned(rows: Sequence[Sequence[str]]) -> bool:
-    """Tell columns between blanks from the words of a log."""
-    position = find_header(rows)
-    if position is None:
-        return all(map(is_value, chain(*rows)))
-    titles, *body = rows[position:]
-    has_values = 2 * sum(map(is_value, chain(*body))) >= len(rows)
-    return has_values and all(len(cells) == len(titles) for cells in body[:-1])
-
-
-def _count(rows: Sequence[Sequence[str]]) -> int:
-    return sum(map(len, rows))
+    """Tell columns between blanks, which have not been split, from the words of a log."""
+    if len(rows) < 2 or any(len(cells) > 1 for cells in rows):
+        return False
+    header, *body = chain(*rows)
+    return not any(map(is_value, header.split())) and len(body) < 2 * sum(
+        (len(line.split()) == len(header.split()) or ("  " in line and "  " in header))
+        and any(map(is_value, line.split()))
+        for line in body
+        if not is_value(line)
+    )
 
 
 def _is_one_column(rows: Sequence[Sequence[str]], lines: Sequence[str]) -> bool:

@@ -1,6 +1,5 @@
 """A column of cells in one buffer, on which NumPy works without a Python object for each cell."""
 
-import re
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property
 from itertools import chain
@@ -100,16 +99,16 @@ class Texts(Sequence[str]):
         cells, codes = self.distinct
         return np.array([bool(predicate(cell)) for cell in cells], dtype=bool).take(codes)
 
-    def group_by_form(
-        self, pattern: re.Pattern[str]
-    ) -> Iterator[tuple[re.Match[str], Ints, Bytes]]:
-        """Yield each form that matches a pattern, with its rows and the bytes of their cells."""
+    def group_by_form(self, accepts: Callable[[str], object]) -> Iterator[tuple[str, Ints, Bytes]]:
+        """Yield each form that is accepted, with its rows and the bytes of their cells."""
         forms, codes = self.forms
-        matches = [(code, m) for code, m in enumerate(map(pattern.fullmatch, forms)) if m]
-        for batch, part in self._split():
-            for code, match in matches:
-                if len(rows := np.flatnonzero(codes[batch] == code)):
-                    yield match, batch.start + rows, part.read_bytes(len(match[0]), rows)
+        is_accepted = np.array([bool(accepts(form)) for form in forms], dtype=bool)
+        rows = np.flatnonzero(is_accepted[codes])
+        rows = rows[np.argsort(codes[rows], kind="stable")]
+        for group in np.split(rows, np.flatnonzero(np.diff(codes[rows])) + 1):
+            for first in range(0, len(group), _BATCH):
+                form, batch = forms[codes[group[0]]], group[first : first + _BATCH]
+                yield form, batch, self.read_bytes(len(form.encode()), batch)
 
     def _factorise(self, table: bytes | None) -> tuple[list[str], Ints]:
         positions: dict[Buffer, int] = {}

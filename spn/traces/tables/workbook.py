@@ -1,20 +1,22 @@
 """Tables in the workbooks of Excel and LibreOffice."""
 
 import io
-import zipfile
-from collections.abc import Iterator
+import re
+from collections.abc import Iterator, Sequence
 from datetime import date, datetime, time, timedelta
 from typing import Any
+from zipfile import BadZipFile, ZipFile
 
 lazy from python_calamine import (
     CalamineError,
     CalamineWorkbook,
-    MergedCellsNotSupported,
+    CellError,
     SheetTypeEnum,
     SheetVisibleEnum,
 )
 
 from spn.core.errors import DataError, make_error
+from spn.core.formatting import count
 from spn.traces.errors import (
     advise_option,
     make_content_error,
@@ -24,93 +26,142 @@ from spn.traces.errors import (
 from spn.traces.files import MAX_BUFFER_BYTES, Options, Source
 from spn.traces.tables.grid import Row
 from spn.traces.tables.sheet import TOP_ROWS, Report, Sheet, separate_header
+lazy from spn.traces.tables.workbook_xml import Markup, read_ods, read_xlsx
 
-_EPOCH = datetime(1899, 12, 31)
-_LAST_DURATION = datetime(1900, 2, 28)
+Rows = dict[int, list[Any]]  # those with a filled cell, by their position from 0
+
+# calamine takes 32 bytes for each cell up to the last row and column, even if it is empty.
+MAX_CELLS = 20_000_000
+MAX_SPARSE_CELLS = 4_000_000  # if less than 1 % are filled
+_FIRST_YEAR = 1910  # An earlier date is a duration of over a day in a format such as h:mm.
 
 
 def open_sheet(source: Source, options: Options, report: Report) -> Sheet:
     """Read the sheet that the option ``sheet`` names, or the only one with several rows of values.
 
     Raises DataError if the workbook is damaged or too large (E0802), is empty (E0803), or has
-    several such sheets (E0806).
+    several such sheets, or hidden rows (E0806).
     """
-    stream = io.BytesIO(source.all())
+    path = source.path
     try:
-        if source.head.startswith(b"PK"):
-            _check_size(zipfile.ZipFile(stream), source.path)
-        stream.seek(0)
-        book = CalamineWorkbook.from_filelike(stream)
-        sheets = [s for s in book.sheets_metadata if s.typ == SheetTypeEnum.WorkSheet]
-        names = [s.name for s in sheets if s.visible == SheetVisibleEnum.Visible]
-        if "sheet" in options:
-            names = [_find_sheet([s.name for s in sheets], options["sheet"], source.path)]
-        grids = {n: _read_grid(book, n) for n in names}
-    except (CalamineError, zipfile.BadZipFile) as error:
+        book = _Workbook(bytes(source.all()), path)
+        sheets = {name: book.read(name) for name in book.list_sheets(options.get("sheet"))}
+    except (CalamineError, BadZipFile, SyntaxError, KeyError, ValueError) as error:
         help = "save it again without a password, or as CSV"
-        raise make_damage_error(source.path, "workbook", error, help) from None
-    names = [n for n in names if _is_table(grids[n])] or [n for n in names if grids[n]]
+        raise make_damage_error(path, "workbook", error, help) from None
+    filled = {name: list(rows.values())[:TOP_ROWS] for name, (rows, _) in sheets.items() if rows}
+    names = [name for name in filled if sum(map(_has_value, filled[name])) > 1] or list(filled)
     if not names:
-        raise make_error(DataError, "E0803", f"{source.path} is empty")
+        raise make_error(DataError, "E0803", f"{path} is empty")
     if len(names) > 1:
-        message = f"{source.path} has tables in several sheets: {', '.join(names)}"
+        message = f"{path} has tables in several sheets: {', '.join(names)}"
         raise make_meaning_error(message, help=f"give {advise_option('sheet', names[0])}")
-    titles, grid = separate_header(iter([list(_list_rows(grids[names[0]]))]), source.path, report)
-    return Sheet(
-        path=source.path, titles=titles, grid=grid, options=options, report=report, is_typed=True
-    )
+    rows, markup = sheets[names[0]]
+    merged: dict[int, dict[int, int]] = {}
+    for (top, column), (bottom, _) in markup.merged:
+        for row in range(top + 1, min(bottom, max(rows)) + 1) if top in rows else ():
+            if row in rows and column < len(rows[row]) and _has_value(rows[row]):
+                rows[row][column] = rows[top][column]
+                merged.setdefault(column, {})[row + 1] = top + 1
+    hidden = sorted(markup.hidden & rows.keys())
+    if hidden and options.get("hidden") not in ("read", "skip"):
+        message = f"{path} has {count(len(hidden), 'hidden row')}, from line {hidden[0] + 1}"
+        raise make_meaning_error(message, help=f"give {advise_option('hidden', 'skip', 'read')}")
+    for row in hidden if options.get("hidden") == "skip" else ():
+        del rows[row]
+    used = [i for i, cells in enumerate(zip(*rows.values(), strict=True)) if _is_filled(cells)]
+    titles, grid = separate_header(iter([list(book.format_rows(rows, used))]), path, report)
+    grid.merged = {k: merged[i] for k, i in enumerate(used[-len(titles) :]) if i in merged}
+    return Sheet(path=path, titles=titles, grid=grid, options=options, report=report, is_typed=True)
 
 
-def _read_grid(book: Any, name: str) -> list[list[Any]]:
-    """Return the cells of a sheet. A label that is merged over rows of data belongs to each."""
-    try:
-        sheet = book.get_sheet_by_name(name, load_merged_cells=True)
-        merged = sheet.merged_cell_ranges
-    except MergedCellsNotSupported:  # in LibreOffice's format
-        sheet = book.get_sheet_by_name(name, load_merged_cells=False)
-        merged = []
-    grid: list[list[Any]] = sheet.to_python(skip_empty_area=False)
-    for (top, column), (bottom, _) in merged:
-        for cells in grid[top + 1 : bottom + 1]:
-            if column < len(cells) and _has_value(cells):
-                cells[column] = grid[top][column]
-    return grid
+class _Workbook:
+    """A file whose markup is read before its cells, which may not fit into memory."""
+
+    def __init__(self, data: bytes, path: str) -> None:
+        self.path = path
+        self.archive = (
+            ZipFile(io.BytesIO(data)) if data[:2] == b"PK" else ZipFile(io.BytesIO(), "w")
+        )
+        if sum(member.file_size for member in self.archive.infolist()) > MAX_BUFFER_BYTES:
+            message = f"{path} holds more than {MAX_BUFFER_BYTES >> 20} MiB"
+            raise make_content_error(message, help="save the table as CSV")
+        self.is_xlsx = "xl/workbook.xml" in self.archive.namelist()
+        self.ods = read_ods(self.archive) if "content.xml" in self.archive.namelist() else {}
+        for name, markup in self.ods.items():
+            self._check_size(name, markup)
+        stated = self.archive.read("xl/workbook.xml") if self.is_xlsx else b""
+        self.is_1904 = re.search(rb'date1904="[1t]', stated) is not None
+        self.book = CalamineWorkbook.from_filelike(io.BytesIO(data))
+
+    def list_sheets(self, wanted: str | None) -> list[str]:
+        """Return the name of the sheet that is wanted, or else those of the visible ones."""
+        sheets = [s for s in self.book.sheets_metadata if s.typ == SheetTypeEnum.WorkSheet]
+        if wanted is None:
+            return [s.name for s in sheets if s.visible == SheetVisibleEnum.Visible]
+        if names := [s.name for s in sheets if s.name.strip().lower() == wanted.strip().lower()]:
+            return names
+        help = f"sheets: {', '.join(s.name for s in sheets)}"
+        raise make_meaning_error(f"{self.path} has no sheet {wanted!r}", help=help)
+
+    def _check_size(self, name: str, markup: Markup) -> None:
+        height, width = (position + 1 for position in markup.corner)
+        if height * width > (limit := min(max(100 * markup.filled, MAX_SPARSE_CELLS), MAX_CELLS)):
+            message = (
+                f"the sheet {name} of {self.path} reaches row {height:,} and column {width:,}, "
+                f"past the limit of {limit:,} cells"
+            )
+            raise make_content_error(message, help="delete stray cells, or save the table as CSV")
+
+    def read(self, name: str) -> tuple[Rows, Markup]:
+        """Return the cells of a sheet, and its markup."""
+        markup = read_xlsx(self.archive, name) if self.is_xlsx else self.ods.get(name, Markup())
+        self._check_size(name, markup)
+        sheet = self.book.get_sheet_by_name(name, load_merged_cells=not self.ods)
+        markup.merged = markup.merged if self.ods else sheet.merged_cell_ranges
+        if sheet.start is None:
+            return {}, markup
+        width = max([sheet.start[1] + sheet.width, *(column + 1 for _, column in markup.texts)])
+        left, right = [""] * sheet.start[1], [""] * (width - sheet.start[1] - sheet.width)
+        numbered = enumerate(sheet.iter_rows(preserve_errors=True))
+        rows = {i: [*left, *cells, *right] for i, cells in numbered if _is_filled(cells)}
+        for (row, column), text in markup.texts.items():
+            rows.setdefault(row, [""] * width)[column] = text
+        return dict(sorted(rows.items())), markup
+
+    def format_rows(self, rows: Rows, columns: list[int]) -> Iterator[Row]:
+        """Yield the text of some columns."""
+        texts = []
+        for column in columns:
+            cells = [self._restore_duration(c[column], row) for row, c in rows.items()]
+            # Excel stores a typed 3:59 as the time of day, although minutes are often meant.
+            # Written back in that form, it is asked about.
+            clocks = [cell for cell in cells if isinstance(cell, time | timedelta)]
+            is_short = time in map(type, clocks) and not any(_count_seconds(c) % 60 for c in clocks)
+            texts.append([_format_cell(cell, not is_short) for cell in cells])
+        return ((i + 1, cells) for i, *cells in zip(rows, *texts, strict=True) if any(cells))
+
+    def _restore_duration(self, cell: object, row: int) -> object:
+        if not isinstance(cell, date) or cell.year >= _FIRST_YEAR:
+            return cell
+        moment = cell if isinstance(cell, datetime) else datetime.combine(cell, time())
+        # Excel counts a 29 February 1900, which calamine cannot tell from the day before.
+        is_early = not self.ods and moment < datetime(1900, 3, 1)
+        lacks_epoch = not (self.is_xlsx or self.ods) and cell.year >= 1904
+        if lacks_epoch or (is_early and moment >= datetime(1900, 2, 28)):
+            message = f"{self.path}, line {row + 1}: the format of a duration hides its length"
+            raise make_error(DataError, "E0807", message, help="give it the format [h]:mm:ss")
+        return moment - (
+            datetime(1904, 1, 1) if self.is_1904 else datetime(1899, 12, 30 + is_early)
+        )
 
 
-def _check_size(archive: zipfile.ZipFile, path: str) -> None:
-    if sum(member.file_size for member in archive.infolist()) > MAX_BUFFER_BYTES:
-        message = f"{path} holds more than {MAX_BUFFER_BYTES >> 20} MiB"
-        raise make_content_error(message, help="save the table as CSV")
-
-
-def _find_sheet(names: list[str], wanted: str, path: str) -> str:
-    for name in names:
-        if name.strip().casefold() == wanted.strip().casefold():
-            return name
-    raise make_meaning_error(f"{path} has no sheet {wanted!r}", help=f"sheets: {', '.join(names)}")
+def _is_filled(cells: Sequence[object]) -> bool:
+    return cells.count("") < len(cells)
 
 
 def _has_value(cells: list[Any]) -> bool:
     return any(not isinstance(cell, str) or cell[:1].isdigit() for cell in cells)
-
-
-def _is_table(grid: list[list[Any]]) -> bool:
-    """Tell a table from a sheet of notes."""
-    return sum(map(_has_value, grid[:TOP_ROWS])) > 1
-
-
-def _list_rows(grid: list[list[Any]]) -> Iterator[Row]:
-    # Excel stores a typed 3:59 as the time of day, although minutes are often meant. Written back in
-    # that form, it is asked about.
-    clocks = [
-        (i, c) for cells in grid for i, c in enumerate(cells) if isinstance(c, time | timedelta)
-    ]
-    is_short = {i for i, cell in clocks if isinstance(cell, time)}
-    is_short -= {i for i, cell in clocks if _count_seconds(cell) % 60}
-    for line, cells in enumerate(grid, 1):
-        texts = [_format_cell(cell, i not in is_short) for i, cell in enumerate(cells)]
-        if any(texts):
-            yield line, texts
 
 
 def _count_seconds(cell: time | timedelta) -> float:
@@ -122,11 +173,11 @@ def _count_seconds(cell: time | timedelta) -> float:
 def _format_cell(cell: object, has_seconds: bool) -> str:
     if isinstance(cell, float):
         return repr(cell).removesuffix(".0")
-    if isinstance(cell, datetime) and cell < _LAST_DURATION:  # 30 hours in the format h:mm
-        cell = cell - _EPOCH
     if isinstance(cell, time | timedelta):
         total = _count_seconds(cell)
         minutes, seconds = divmod(abs(total), 60)
         text = f"{'-' * (total < 0)}{minutes // 60:.0f}:{minutes % 60:02.0f}"
         return f"{text}:{seconds:06.3f}".removesuffix(".000") if has_seconds else text
+    if isinstance(cell, CellError):
+        return cell.value
     return cell.isoformat() if isinstance(cell, date) else str(cell).strip()

@@ -71,7 +71,9 @@ def test_offsets_and_fractions(tmp_path):
     cells = [f"2026-02-{k % 28 + 1:02}T23:{k % 60:02}:07{rng.choice(ends)}" for k in range(300)]
     (path := tmp_path / "t.csv").write_text("\n".join(["timestamp;x", *(f"{c};a" for c in cells)]))
     times = [datetime.fromisoformat(cell) - datetime(1970, 1, 1, tzinfo=UTC) for cell in cells]
-    expected = sorted(time // timedelta(microseconds=1) * 1000 for time in times)
+    # datetime drops the seventh decimal.
+    pairs = zip(times, cells, strict=True)
+    expected = sorted(t // timedelta(microseconds=1) * 1000 + 700 * ("567" in c) for t, c in pairs)
     assert read_recorded(path, None, None, {}).nanoseconds.tolist() == expected
 
 

@@ -2,7 +2,9 @@
 
 import gzip
 import random
+from compression import zstd
 from pathlib import Path
+from types import ModuleType
 
 import numpy as np
 import pytest
@@ -97,10 +99,17 @@ def test_odd_durations_are_counted(tmp_path: Path) -> None:
     }
 
 
-def test_gzipped_tables(tmp_path: Path) -> None:
+@pytest.mark.parametrize("module", [gzip, zstd])
+def test_compressed_tables(tmp_path: Path, module: ModuleType) -> None:
     path = tmp_path / "x"
-    path.write_bytes(gzip.compress(b"ms\n7\n"))
-    assert nanoseconds(read(path)) == [7_000_000]
+    path.write_bytes(module.compress(b"ms\n7\n") + module.compress(b"5\n"))
+    assert nanoseconds(read(path)) == [7_000_000, 5_000_000]
+    path.write_bytes(path.read_bytes()[:-2])
+    with pytest.raises(DataError, match=r"damaged (gzip|zstd) file: it is truncated"):
+        read(path)
+    path.write_bytes(module.compress(b"ms\n7\n" + b"7" * 20_000_000))
+    with pytest.raises(DataError, match="a line of more than 16 MiB"):
+        read(path)
 
 
 @pytest.mark.parametrize(

@@ -3,10 +3,9 @@
 Each table is written from the same durations, so the right values are known by construction.
 """
 
-from datetime import datetime, time, timedelta
+from datetime import timedelta
 
 import numpy as np
-import openpyxl
 import pandas as pd
 import pytest
 
@@ -50,7 +49,10 @@ SAME = {
     "Markdown": table("Results:\n\n| id | **talk (s)** |\n|:--|--:|", "| {i} | `{s}` |"),
     "Markdown without borders": table("```\nid | talk_s\n--- | ---", "{i} | {s}", "```\n"),
     "MySQL": table("+--+--+\n| id | talk_s |\n+--+--+", "| {i} | {s} |", "+--+--+\n"),
-    "aligned": table("JobID   Submit   Elapsed\n----- ------ -------", "{i}  2026-03-13 09:00:00   {c}"),
+    "aligned": table("JobID Submit              Elapsed\n----- ------------------- -------", "{i:5} 2026-03-13 09:00:00 {c}"),
+    "empty first cells": table("energy|talk_s|cpus", "{i}|{s}|4").replace("\n7|", "\n|"),
+    "psql": table(" id | talk_s | cpus\n----+--------+-----", " {i:2} | {s:6} | 4").replace(" 7 |", "   |"),
+    "long cell": table("id,note,talk_s", "{i},x,{s}").replace("\n7,x", '\n7,"' + "at f()\n" * 20_000 + '"'),
     "underlined": table("id note       Elapsed\n-- ----- ------------", "{i:2} a b       {c}").replace("7 a b", "7    "),
     "escaped bar": table("| id | note | talk_s |", r"| {i} | a \| b | {s} |"),
     "other units in the row": table("id,talk,hold,temp\nno.,s,,°C", "{i},{s},3,20"),
@@ -114,7 +116,7 @@ def test_encodings(tmp_path, encoding):
         ("250µs", 250e-6),
         ("1m30.5s", 90.5),
         ("2 hours, 5 minutes", 7500),
-        ("1d 2h", 93600),
+        ("1d2h", 93600),
         ("00:03:59", 239),
         ("00:03:59,25", 239.25),
         ("27:00:00", 97200),
@@ -170,6 +172,10 @@ def test_what_settles_a_reading(tmp_path, text, options, expected):
         ("who,talk_s\na,<1\nb,5\nc,4\nd,4\n", "line 2: '<1' in column talk_s"),
         ("talk\n2 s\nP1M\n3 s\n", "line 3: 'P1M'"),
         ('id,note,talk_s\n1,a,2\n2,"b,3\n3,c,4\n', "line 3: a double quote is not closed"),
+        ("id   note   talk_s\n1    a b    2\n2           3\n", "aligned with blanks"),
+        ("id note talk_s\n1 a 2\n2 b 3\n", "aligned with blanks"),
+        ("talk_s\n1\n#REF!\n2\n3\n", "line 3: '#REF!'"),
+        pytest.param("a_s," * 20_000 + "\n" + "1," * 20_000, "more than 16,384 columns", id="wide"),
         ("Talk (s),note\n0-60,a\n60-120,b\n", "middle of each bin"),
         ('"","a","b","c","d",2026-03-16,82,77\n' * 3, "no header"),
         ("latency_min,latency_max\n1,2\n", "which column"),
@@ -182,53 +188,6 @@ def test_what_settles_a_reading(tmp_path, text, options, expected):
 def test_errors_name_the_cause(tmp_path, text, message):
     with pytest.raises(spn.DataError, match=message):
         read(tmp_path, text)
-
-
-def save_workbook(path, **sheets):
-    book = openpyxl.Workbook()
-    book.remove(book.active)
-    for name, rows in sheets.items():
-        sheet = book.create_sheet(name)
-        for row in rows:
-            sheet.append(row)
-    book.save(path)
-    return path
-
-
-def test_workbooks(tmp_path):
-    start = datetime(2026, 3, 13)
-    rows = [
-        [None, i, 1.125, timedelta(seconds=int(s)), start, start + timedelta(seconds=int(s))]
-        for i, s in enumerate(SECONDS)
-    ]
-    calls = [["Calls"], [], [None, "id", "wait (s)", "talk", "Opened", "Closed"], *rows]
-    path = save_workbook(tmp_path / "book.xlsx", Notes=[["Read me"]], Calls=calls, Empty=[])
-    for column in ("talk", "Closed - Opened"):
-        assert durations(spn.read_trace(path, column=column))[0].tolist() == SECONDS.tolist()
-    assert spn.fit(path, "exp", name="wait").mean == 1.125
-
-    save_workbook(path, March=calls, April=[["talk"], [time(3, 59)], [time(1, 4)]])
-    with pytest.raises(spn.DataError, match=r"several sheets: March, April\n.*--sheet"):
-        spn.read_trace(path)
-    with pytest.raises(spn.DataError, match="line 2: '3:59'"):
-        spn.read_trace(path, sheet="april")
-    assert durations(spn.read_trace(path, sheet="April", unit="min"))[0].tolist() == [239, 64]
-
-    save_workbook(path, Stays=[["stay"], [timedelta(hours=3)], [timedelta(hours=30)]])
-    assert durations(spn.read_trace(path))[0].tolist() == [3 * 3600, 30 * 3600]
-
-    path.write_bytes(path.read_bytes()[:-200])
-    with pytest.raises(spn.DataError, match="damaged workbook"):
-        spn.read_trace(path)
-
-
-def test_merged_label_belongs_to_each_row(tmp_path):
-    book = openpyxl.Workbook()
-    for row in (["Agent", "wait_s"], ["A", 1], [None, 2], ["B", 3]):
-        book.active.append(row)
-    book.active.merge_cells("A2:A3")
-    book.save(path := tmp_path / "book.xlsx")
-    assert durations(spn.read_trace(path, where="Agent=A"))[0].tolist() == [1, 2]
 
 
 def test_every_reader_takes_the_same_table_and_arguments(tmp_path):
