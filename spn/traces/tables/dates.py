@@ -5,6 +5,7 @@ Cells that differ only in their digits have the same form, and are converted tog
 
 import re
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 
 import numpy as np
 
@@ -19,7 +20,8 @@ from spn.traces.tables.texts import Bytes, Texts, read_digits
 DAY = CELL_UNITS["d"]
 _MEANINGS = {"dmy": "day/month/year", "mdy": "month/day/year", "ymd": "year/month/day"}
 _FIRST_YEAR, _LAST_YEAR = 1824, 2115  # whose differences fit into 64 bits
-_FIRST_DAYS = np.arange("1824-01", "2116-02", dtype="M8[M]").astype("M8[D]").astype(np.int64)
+_FIRST_DAYS = np.arange("1824-01", "2116-02", dtype="M8[M]").astype("M8[D]").astype(np.int32)
+_YEARS = np.r_[2000:2069, 1969:2000, 100:10_000].astype(np.int32)  # by their digits, as in POSIX
 _NO_CLOCK = -2 * DAY
 
 
@@ -32,7 +34,7 @@ class _Dates:
         self.numbers = np.zeros((3, len(texts)), np.int32)
         self.is_open = np.zeros(len(texts), bool)  # The other numbers are in the order ymd.
         self.clocks = np.full(len(texts), _NO_CLOCK)  # nanoseconds since midnight, less the offset
-        self.offsets = np.zeros(len(texts), np.int64)
+        self.offset = 0  # of one of the cells
         self.zones: dict[str, int] = {}  # the first row in each; offsets count as UTC
         self.orders = set(_MEANINGS)
         forms, codes = texts.forms
@@ -54,7 +56,8 @@ class _Dates:
         elif widths[0] < 4:
             self.is_open[rows] = True
             self.orders -= {"mdy" * ("." in day), "ymd" * (widths[2] == 4)}  # Points follow days.
-        self.numbers[:, rows] = numbers
+        for own, values in zip(self.numbers, numbers, strict=True):
+            own[rows] = values
         clocks, zone = np.zeros(len(rows), np.int64), ""
         if time:
             hours, minutes, seconds, ahead, more = (read(time.span(k)) for k in "hmsHM")
@@ -64,19 +67,22 @@ class _Dates:
             offsets = (60 * ahead + more) * (-UNITS["min"] if time["sign"] == "-" else UNITS["min"])
             clocks = (3600 * hours + 60 * minutes + seconds) * UNITS["s"] - offsets
             clocks += read(time.span("fraction")) * 10 ** (9 - len(time["fraction"] or ""))
-            clocks[~is_valid], self.offsets[rows] = _NO_CLOCK, offsets
+            clocks[~is_valid] = _NO_CLOCK
+            self.offset = int(offsets[0])
             zone = "UTC" if time["sign"] or time["zone"] in ("Z", "GMT") else time["zone"] or ""
         self.clocks[rows] = clocks
         self.zones[zone] = min(self.zones.get(zone, rows[0]), rows[0])
 
     def read(self, order: str) -> tuple[Ints, dict[str, Flags]]:
         """Return the times, and the rows that have each problem."""
-        ordered = self.numbers[[order.index(field) for field in "ymd"]]
-        stated, month, day = np.where(self.is_open, ordered, self.numbers)
-        year = np.where(stated >= 100, stated, stated + np.where(stated >= 69, 1900, 2000))
+        stated, month, day = self.numbers
+        if self.is_open.any():
+            ordered = self.numbers[[order.index(field) for field in "ymd"]]
+            stated, month, day = np.where(self.is_open, ordered, self.numbers)
+        year = _YEARS.take(stated)
         position = np.clip(12 * (year - _FIRST_YEAR) + month - 1, 0, len(_FIRST_DAYS) - 2)
-        days = _FIRST_DAYS[position] + day - 1
-        is_date = (month > 0) & (month <= 12) & (day > 0) & (days < _FIRST_DAYS[position + 1])
+        days = _FIRST_DAYS.take(position) + day - 1
+        is_date = (month > 0) & (month <= 12) & (day > 0) & (days < _FIRST_DAYS[1:].take(position))
         how = f" in the order {_MEANINGS[order]}" if self.is_open.any() else ""
         problems = {
             f"is not a date{how}": self.is_present & ~(is_date & (self.clocks != _NO_CLOCK)),
@@ -85,7 +91,7 @@ class _Dates:
             # Windows takes these years to be in the 20th century, and POSIX in the 21st.
             "has a two-digit year that may be of either century": (stated >= 50) & (stated < 69),
         }
-        return np.where(self.is_present, days * DAY + self.clocks, NO_TIME), problems
+        return np.where(self.is_present, days * np.int64(DAY) + self.clocks, NO_TIME), problems
 
 
 def derive_from_dates(columns: Sequence[Series], derive: Callable[..., Ints]) -> list[Ints]:
@@ -140,4 +146,4 @@ def _require_dates(dates: _Dates, order: str) -> Ints:
 def read_offset(series: Series) -> int:
     """Return the nanoseconds by which the first stated local time is ahead of UTC."""
     text = next((text for text in series.texts if text not in MISSING), "")
-    return int(_Dates(Series(series.sheet, series.column, [text], [0])).offsets[0])
+    return _Dates(replace(series, texts=[text])).offset

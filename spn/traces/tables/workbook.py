@@ -2,7 +2,7 @@
 
 import io
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from datetime import date, datetime, time, timedelta
 from typing import Any
 from zipfile import BadZipFile, ZipFile
@@ -24,7 +24,6 @@ from spn.traces.errors import (
     make_meaning_error,
 )
 from spn.traces.files import MAX_BUFFER_BYTES, Options, Source
-from spn.traces.tables.grid import Row
 from spn.traces.tables.sheet import TOP_ROWS, Report, Sheet, separate_header
 lazy from spn.traces.tables.workbook_xml import Markup, read_ods, read_xlsx
 
@@ -59,7 +58,7 @@ def open_sheet(source: Source, options: Options, report: Report) -> Sheet:
     rows, markup = sheets[names[0]]
     merged: dict[int, dict[int, int]] = {}
     for (top, column), (bottom, _) in markup.merged:
-        for row in range(top + 1, min(bottom, max(rows)) + 1) if top in rows else ():
+        for row in range(top + 1, min(bottom, next(reversed(rows))) + 1) if top in rows else ():
             if row in rows and column < len(rows[row]) and _has_value(rows[row]):
                 rows[row][column] = rows[top][column]
                 merged.setdefault(column, {})[row + 1] = top + 1
@@ -69,9 +68,11 @@ def open_sheet(source: Source, options: Options, report: Report) -> Sheet:
         raise make_meaning_error(message, help=f"give {advise_option('hidden', 'skip', 'read')}")
     for row in hidden if options.get("hidden") == "skip" else ():
         del rows[row]
-    used = [i for i, cells in enumerate(zip(*rows.values(), strict=True)) if _is_filled(cells)]
-    titles, grid = separate_header(iter([list(book.format_rows(rows, used))]), path, report)
-    grid.merged = {k: merged[i] for k, i in enumerate(used[-len(titles) :]) if i in merged}
+    columns = {i: c for i, c in enumerate(zip(*rows.values(), strict=True)) if _is_filled(c)}
+    texts = zip(rows, *(book.format_column(cells, rows) for cells in columns.values()), strict=True)
+    batch = [(row + 1, cells) for row, *cells in texts if any(cells)]
+    titles, grid = separate_header(iter([batch]), path, report)
+    grid.merged = {k: merged[i] for k, i in enumerate([*columns][-len(titles) :]) if i in merged}
     return Sheet(path=path, titles=titles, grid=grid, options=options, report=report, is_typed=True)
 
 
@@ -122,24 +123,25 @@ class _Workbook:
         if sheet.start is None:
             return {}, markup
         width = max([sheet.start[1] + sheet.width, *(column + 1 for _, column in markup.texts)])
-        left, right = [""] * sheet.start[1], [""] * (width - sheet.start[1] - sheet.width)
+        left: list[Any] = [""] * sheet.start[1]
+        right: list[Any] = [""] * (width - sheet.start[1] - sheet.width)
         numbered = enumerate(sheet.iter_rows(preserve_errors=True))
-        rows = {i: [*left, *cells, *right] for i, cells in numbered if _is_filled(cells)}
+        rows = {i: left + cells + right for i, cells in numbered if _is_filled(cells)}
         for (row, column), text in markup.texts.items():
             rows.setdefault(row, [""] * width)[column] = text
         return dict(sorted(rows.items())), markup
 
-    def format_rows(self, rows: Rows, columns: list[int]) -> Iterator[Row]:
-        """Yield the text of some columns."""
-        texts = []
-        for column in columns:
-            cells = [self._restore_duration(c[column], row) for row, c in rows.items()]
-            # Excel stores a typed 3:59 as the time of day, although minutes are often meant.
-            # Written back in that form, it is asked about.
-            clocks = [cell for cell in cells if isinstance(cell, time | timedelta)]
-            is_short = time in map(type, clocks) and not any(_count_seconds(c) % 60 for c in clocks)
-            texts.append([_format_cell(cell, not is_short) for cell in cells])
-        return ((i + 1, cells) for i, *cells in zip(rows, *texts, strict=True) if any(cells))
+    def format_column(self, cells: Sequence[object], rows: Iterable[int]) -> list[str]:
+        """Return the text of the cells in some rows."""
+        kinds = set(map(type, cells))
+        if kinds <= {float, str}:
+            return [c.strip() if isinstance(c, str) else repr(c).removesuffix(".0") for c in cells]
+        cells = list(map(self._restore_duration, cells, rows, strict=True))
+        # Excel stores a typed 3:59 as the time of day, although minutes are often meant. Written
+        # back in that form, it is asked about.
+        clocks = (cell for cell in cells if isinstance(cell, (time, timedelta)))
+        has_seconds = time not in kinds or any(_count_seconds(cell) % 60 for cell in clocks)
+        return [_format_cell(cell, has_seconds) for cell in cells]
 
     def _restore_duration(self, cell: object, row: int) -> object:
         if not isinstance(cell, date) or cell.year >= _FIRST_YEAR:
@@ -173,7 +175,7 @@ def _count_seconds(cell: time | timedelta) -> float:
 def _format_cell(cell: object, has_seconds: bool) -> str:
     if isinstance(cell, float):
         return repr(cell).removesuffix(".0")
-    if isinstance(cell, time | timedelta):
+    if isinstance(cell, (time, timedelta)):
         total = _count_seconds(cell)
         minutes, seconds = divmod(abs(total), 60)
         text = f"{'-' * (total < 0)}{minutes // 60:.0f}:{minutes % 60:02.0f}"
