@@ -89,7 +89,7 @@ def _read_plain_numbers(texts: Texts, mark: str) -> Iterator[tuple[Ints, NDArray
     """Yield the rows of each form such as 000.00, their digits as integers, and the decimals."""
     for form, rows, cells in texts.group_by_form(_PLAIN[mark].fullmatch):
         positions = [i for i, character in enumerate(form) if character == "0"]
-        yield rows, read_digits(cells, positions), len(form.lstrip("0")[1:])
+        yield rows, read_digits(cells, positions, np.uint64), len(form.lstrip("0")[1:])
 
 
 def _parse_each_float(texts: Sequence[str], mark: str) -> Floats:

@@ -38,19 +38,21 @@ class _Dates:
         self.zones: dict[str, int] = {}  # the first row in each; offsets count as UTC
         self.orders = set(_MEANINGS)
         forms, codes = texts.forms
-        self.is_present = np.array([form not in MISSING for form in forms], bool)[codes]
-        for form, rows, cells in texts.group_by_form(lambda f: classify(f) is Content.DATE):
+        self.is_present = np.array([form not in MISSING for form in forms], bool).take(codes)
+        for form, rows, cells in texts.group_by_form(_is_date):
             # With a blank for each byte, the positions in the form are those in the cells.
             self._read_form(re.sub("[^ -~]", lambda c: " " * len(c[0].encode()), form), rows, cells)
 
     def _read_form(self, form: str, rows: Ints, cells: Bytes) -> None:
         def read(span: tuple[int, int]) -> Ints:
-            return read_digits(cells, range(*span)).view(np.int64)
+            return read_digits(cells, range(*span), np.int32)
 
         day, time = split_timestamp(form)
         rest = form.replace(time[0], " " * len(time[0])) if time else form
         spans = [number.span() for number in re.finditer("(?<!0)0000|00?", rest)]
-        widths, numbers = [end - start for start, end in spans], list(map(read, spans))
+        widths = [end - start for start, end in spans]
+        # The year 0001 must not pass for one of two digits.
+        numbers = [read(span).clip(100 * (span[1] - span[0] == 4)) for span in spans]
         if name := re.search(MONTHS, day.lower()):
             numbers = [numbers[1], np.full(len(rows), MONTHS.index(name[0]) // 4 + 1), numbers[0]]
         elif widths[0] < 4:
@@ -61,14 +63,14 @@ class _Dates:
         clocks, zone = np.zeros(len(rows), np.int64), ""
         if time:
             hours, minutes, seconds, ahead, more = (read(time.span(k)) for k in "hmsHM")
-            is_valid = (hours <= 24) & (ahead < 24) & (np.max([minutes, seconds, more], 0) < 60)
+            is_valid = (hours <= 24) & (ahead < 24) & (minutes < 60) & (seconds < 60) & (more < 60)
             if time["half"]:
                 hours = hours % 12 + 12 * (time["half"] in "pP")
-            offsets = (60 * ahead + more) * (-UNITS["min"] if time["sign"] == "-" else UNITS["min"])
-            clocks = (3600 * hours + 60 * minutes + seconds) * UNITS["s"] - offsets
+            offsets = (3600 * ahead + 60 * more) * (-1 if time["sign"] == "-" else 1)
+            clocks = (3600 * hours + 60 * minutes + seconds - offsets) * np.int64(UNITS["s"])
             clocks += read(time.span("fraction")) * 10 ** (9 - len(time["fraction"] or ""))
             clocks[~is_valid] = _NO_CLOCK
-            self.offset = int(offsets[0])
+            self.offset = int(offsets[0]) * UNITS["s"]
             zone = "UTC" if time["sign"] or time["zone"] in ("Z", "GMT") else time["zone"] or ""
         self.clocks[rows] = clocks
         self.zones[zone] = min(self.zones.get(zone, rows[0]), rows[0])
@@ -92,6 +94,10 @@ class _Dates:
             "has a two-digit year that may be of either century": (stated >= 50) & (stated < 69),
         }
         return np.where(self.is_present, days * np.int64(DAY) + self.clocks, NO_TIME), problems
+
+
+def _is_date(form: str) -> bool:
+    return classify(form) is Content.DATE and not re.search(r"[^\D0]", form)  # only ASCII digits
 
 
 def derive_from_dates(columns: Sequence[Series], derive: Callable[..., Ints]) -> list[Ints]:

@@ -1,6 +1,6 @@
 """A column of cells in one buffer, on which NumPy works without a Python object for each cell."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import chain
 from typing import overload
@@ -102,13 +102,12 @@ class Texts(Sequence[str]):
     def group_by_form(self, accepts: Callable[[str], object]) -> Iterator[tuple[str, Ints, Bytes]]:
         """Yield each form that is accepted, with its rows and the bytes of their cells."""
         forms, codes = self.forms
-        is_accepted = np.array([bool(accepts(form)) for form in forms], dtype=bool)
-        rows = np.flatnonzero(is_accepted[codes])
-        rows = rows[np.argsort(codes[rows], kind="stable")]
-        for group in np.split(rows, np.flatnonzero(np.diff(codes[rows])) + 1):
-            for first in range(0, len(group), _BATCH):
-                form, batch = forms[codes[group[0]]], group[first : first + _BATCH]
-                yield form, batch, self.read_bytes(len(form.encode()), batch)
+        accepted = [(code, form) for code, form in enumerate(forms) if accepts(form)]
+        size = _BATCH * (1 + len(accepted) // 16)  # Each form must get enough rows to pay off.
+        for first in range(0, len(self), size):
+            for code, form in accepted:
+                if len(rows := first + np.flatnonzero(codes[first : first + size] == code)):
+                    yield form, rows, self.read_bytes(len(form.encode()), rows)
 
     def _factorise(self, table: bytes | None) -> tuple[list[str], Ints]:
         positions: dict[Buffer, int] = {}
@@ -146,10 +145,10 @@ class Texts(Sequence[str]):
         return rows[is_leader], (np.cumsum(is_leader) - 1)[leaders]
 
 
-def read_digits(cells: Bytes, positions: Sequence[int]) -> NDArray[np.uint64]:
-    """Return the integers whose digits, up to 19, are at some positions of each cell."""
-    values = np.zeros(len(cells), dtype=np.uint64)
+def read_digits[T: np.integer](cells: Bytes, positions: Iterable[int], kind: type[T]) -> NDArray[T]:
+    """Return the integers whose digits are at some positions of each cell."""
+    values = np.zeros(len(cells), dtype=kind)
     for position in positions:
-        values *= np.uint64(10)
-        values += cells[:, position] & np.uint8(15)
+        np.multiply(values, 10, out=values)
+        np.add(values, cells[:, position] & np.uint8(15), out=values)
     return values

@@ -119,6 +119,7 @@ def test_small_logs(tmp_path, text, options, expected):
         (tickets(), {"column": "Opened - Closed"}, "give --column 'Closed - Opened'"),
         (tickets(), {"column": "Closd - Opened"}, "did you mean Closed"),
         (tickets(), {"column": "Opened", "where": "Agent=A9"}, "no row .* Agent=A9\n.* has A"),
+        ("a,b\n0001-01-01,2026-02-01\n", {"column": "b - a"}, "not between the years"),
         ("spent\n2h\n3d 5h\n", {}, r"line 3: '3d 5h' .*\n.*--day 8h or --day 24h"),
         ("spent\n3d 5h\n", {"day": "8"}, "day must be"),
         ("a,b\n5-Mar-65,5-Mar-10\n", {"column": "b - a"}, "either century"),
