@@ -135,9 +135,9 @@ def _list_orders(parsed: Sequence[_Dates]) -> list[str]:
     orders = [order for order in _MEANINGS if all(order in dates.orders for dates in parsed)]
     faults = {o: sum(next(iter(d.read(o)[1].values())).sum() for d in parsed) for o in orders}
     fitting = [order for order in orders if faults[order] == min(faults.values())]
-    # A year of two digits changes less often than the day.
-    is_year_last = np.count_nonzero(np.bincount(first)) >= np.count_nonzero(np.bincount(third))
-    return [order for order in fitting if not (order == "ymd" and is_year_last)] or fitting
+    # With points, the day nearly always comes first. It also changes more often than the year.
+    is_day_first = "mdy" not in orders and len(np.unique(first)) > len(np.unique(third))
+    return ["dmy"] if is_day_first and "dmy" in fitting else fitting
 
 
 def _require_dates(dates: _Dates, order: str) -> Ints:
