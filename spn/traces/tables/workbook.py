@@ -2,6 +2,7 @@
 
 import io
 import re
+import zlib
 from collections.abc import Iterable, Sequence
 from datetime import date, datetime, time, timedelta
 from typing import Any
@@ -45,7 +46,7 @@ def open_sheet(source: Source, options: Options, report: Report) -> Sheet:
     try:
         book = _Workbook(bytes(source.all()), path)
         sheets = {name: book.read(name) for name in book.list_sheets(options.get("sheet"))}
-    except (CalamineError, BadZipFile, SyntaxError, KeyError, ValueError) as error:
+    except (CalamineError, BadZipFile, zlib.error, SyntaxError, KeyError, ValueError) as error:
         help = "save it again without a password, or as CSV"
         raise make_damage_error(path, "workbook", error, help) from None
     filled = {name: list(rows.values())[:TOP_ROWS] for name, (rows, _) in sheets.items() if rows}
@@ -56,12 +57,7 @@ def open_sheet(source: Source, options: Options, report: Report) -> Sheet:
         message = f"{path} has tables in several sheets: {', '.join(names)}"
         raise make_meaning_error(message, help=f"give {advise_option('sheet', names[0])}")
     rows, markup = sheets[names[0]]
-    merged: dict[int, dict[int, int]] = {}
-    for (top, column), (bottom, _) in markup.merged:
-        for row in range(top + 1, min(bottom, next(reversed(rows))) + 1) if top in rows else ():
-            if row in rows and column < len(rows[row]) and _has_value(rows[row]):
-                rows[row][column] = rows[top][column]
-                merged.setdefault(column, {})[row + 1] = top + 1
+    merged = _fill_merged(rows, markup)
     hidden = sorted(markup.hidden & rows.keys())
     if hidden and options.get("hidden") not in ("read", "skip"):
         message = f"{path} has {count(len(hidden), 'hidden row')}, from line {hidden[0] + 1}"
@@ -81,9 +77,8 @@ class _Workbook:
 
     def __init__(self, data: bytes, path: str) -> None:
         self.path = path
-        self.archive = (
-            ZipFile(io.BytesIO(data)) if data[:2] == b"PK" else ZipFile(io.BytesIO(), "w")
-        )
+        # An .xls file is no archive, and gets an empty one.
+        self.archive = ZipFile(io.BytesIO(data), "r" if data[:2] == b"PK" else "w")
         if sum(member.file_size for member in self.archive.infolist()) > MAX_BUFFER_BYTES:
             message = f"{path} holds more than {MAX_BUFFER_BYTES >> 20} MiB"
             raise make_content_error(message, help="save the table as CSV")
@@ -156,6 +151,18 @@ class _Workbook:
         return moment - (
             datetime(1904, 1, 1) if self.is_1904 else datetime(1899, 12, 30 + is_early)
         )
+
+
+def _fill_merged(rows: Rows, markup: Markup) -> dict[int, dict[int, int]]:
+    """Copy merged cells down, except in a header. Return the origins of the copies, as in `Grid`."""
+    merged: dict[int, dict[int, int]] = {}
+    for (top, column), (bottom, _) in markup.merged:
+        if column < len(rows.get(top, ())):
+            for row in filter(rows.__contains__, range(top + 1, min(bottom, 1 << 20) + 1)):
+                if _has_value(rows[top] + rows[row]):
+                    rows[row][column] = rows[top][column]
+                    merged.setdefault(column, {})[row + 1] = top + 1
+    return merged
 
 
 def _is_filled(cells: Sequence[object]) -> bool:

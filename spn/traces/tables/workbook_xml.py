@@ -35,9 +35,9 @@ class Markup:
 def read_xlsx(archive: ZipFile, name: str) -> Markup:
     """Return the markup of a sheet of Excel."""
     sheets = ElementTree.fromstring(archive.read("xl/workbook.xml")).iterfind(".//{*}sheet")
-    keys = {key for s in sheets if s.get("name") == name for k, key in s.items() if "}id" in k}
+    keys = {sheet.get("name"): key for sheet in sheets for k, key in sheet.items() if "}id" in k}
     links = ElementTree.fromstring(archive.read("xl/_rels/workbook.xml.rels"))
-    target = next(link.attrib["Target"] for link in links if link.get("Id") in keys)
+    target = {link.get("Id"): link.attrib["Target"] for link in links}[keys[name]]
     data = archive.read(str(PurePosixPath("/xl", target))[1:])
     columns = re.findall(_FILLED % rb"([A-Z]+)\d+", data)
     last = re.match(rb"(?s).*" + _FILLED % rb"[A-Z]+(\d+)", data)
