@@ -33,6 +33,7 @@ Rows = dict[int, list[Any]]  # those with a filled cell, by their position from 
 # calamine takes 32 bytes for each cell up to the last row and column, even if it is empty.
 MAX_CELLS = 20_000_000
 MAX_SPARSE_CELLS = 4_000_000  # if less than 1 % are filled
+_ARCHIVE_ERRORS = BadZipFile, zlib.error, NotImplementedError, SyntaxError, KeyError, ValueError
 _FIRST_YEAR = 1910  # An earlier date is a duration of over a day in a format such as h:mm.
 
 
@@ -46,7 +47,7 @@ def open_sheet(source: Source, options: Options, report: Report) -> Sheet:
     try:
         book = _Workbook(bytes(source.all()), path)
         sheets = {name: book.read(name) for name in book.list_sheets(options.get("sheet"))}
-    except (CalamineError, BadZipFile, zlib.error, SyntaxError, KeyError, ValueError) as error:
+    except (CalamineError, *_ARCHIVE_ERRORS) as error:
         help = "save it again without a password, or as CSV"
         raise make_damage_error(path, "workbook", error, help) from None
     filled = {name: list(rows.values())[:TOP_ROWS] for name, (rows, _) in sheets.items() if rows}

@@ -8,7 +8,7 @@ from spn.sgd.mechanism import find_mechanism
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.terms import Terms
 from spn.sgd.prediction.request.measured import read_runs
-from tests.traces.tables.test_saved_forms import save_workbook
+from tests.traces.tables.test_workbook import save_workbook
 
 
 def read(measured, mechanism="all-reduce"):
