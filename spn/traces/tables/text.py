@@ -212,6 +212,7 @@ class _Splitter:
 
     def _prepare(self, line: str, number: int) -> str:
         """Return a line as CSV, or nothing if it is a comment or a rule."""
+        line = re.sub(r"\x1b\[[\d;]*m", "", line) if "\x1b" in line else line  # colours
         if not line[:1].isalnum() or line.startswith("sep="):
             line = line.lstrip("\ufeff")  # Each of several joined files may have this mark.
             if number == self.header_line:

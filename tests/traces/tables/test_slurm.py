@@ -43,6 +43,7 @@ def sacct(first, omit="", is_parsable=False, steps=("batch", "extern", "0")):
         *(sacct(first, "Partition") for first in (1, 8, 98)),
         sacct(998, "Partition", steps=()),
         sacct(998, is_parsable=True),
+        sacct(1).replace("JobID", "\x1b[1mJobID\x1b[0m"),
     ],
     ids=lambda _: "",
 )
