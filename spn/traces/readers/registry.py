@@ -93,9 +93,8 @@ def _make_table_reader(
         sheet, digest = _parse_table(source, options, table.problem, open_sheet)
         return build_trace(sheet, table, format_, digest)
 
-    options = {*TABLE_OPTIONS, "censored"} - (
-        set() if format_ == "workbook" else {"sheet", "hidden"}
-    )
+    unused = set() if format_ == "workbook" else {"sheet", "hidden"}
+    options = {*TABLE_OPTIONS, "censored"} - unused
     return Reader(
         name=name,
         recognises=recognises,

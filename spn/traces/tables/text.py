@@ -143,11 +143,13 @@ class _Splitter:
         lines = cells[_WHOLE_LINE]
         if self.separator == "," and _is_one_column(previews[","], lines):
             self.separator = _WHOLE_LINE
-        # NumPy puts blanks between numbers, where they cannot be part of a cell such as 1 000.
+        # Blanks separate the cells if each line has equally many, and none can be padding.
         words = [line.split() for line in lines]
-        if self.separator == _WHOLE_LINE and not all(map(is_value, lines[1:])):
-            is_regular = len(set(map(len, words))) == 1 and all(map(is_number, chain(*words[1:])))
-            self.separator = " " if is_regular else _WHOLE_LINE
+        is_regular = len(set(map(len, words))) == 1 and not all(map(is_value, lines[1:]))
+        if self.separator == _WHOLE_LINE and is_regular:
+            is_tight = "  " not in "".join(lines) and _are_aligned(previews[_WHOLE_LINE])
+            if is_tight or all(map(is_number, chain(*words[1:]))):
+                self.separator = " "
 
     def _find_commented_header(self, width: int) -> None:
         """Accept a header such as "#,latency", or "# step,time_ms" as NumPy writes it."""

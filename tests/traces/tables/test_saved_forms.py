@@ -173,7 +173,7 @@ def test_what_settles_a_reading(tmp_path, text, options, expected):
         ("talk\n2 s\nP1M\n3 s\n", "line 3: 'P1M'"),
         ('id,note,talk_s\n1,a,2\n2,"b,3\n3,c,4\n', "line 3: a double quote is not closed"),
         ("id   note   talk_s\n1    a b    2\n2           3\n", "aligned with blanks"),
-        ("id note talk_s\n1 a 2\n2 b 3\n", "aligned with blanks"),
+        ("id note talk_s\n1 a 2\n2 b 3\n3 c d 4\n", "aligned with blanks"),
         ("talk_s\n1\n#REF!\n2\n3\n", "line 3: '#REF!'"),
         pytest.param("a_s," * 20_000 + "\n" + "1," * 20_000, "more than 16,384 columns", id="wide"),
         ("Talk (s),note\n0-60,a\n60-120,b\n", "middle of each bin"),
