@@ -17,7 +17,8 @@ from spn.core.errors import DataError, make_error
 from spn.core.files import FileVersion, read_version, track
 from spn.traces.fitting.recorded import Recorded, read_recorded
 
-ROW_OPTIONS = ("name", "sheet", "where", "rows")  # Replays that differ in these have other rows.
+# Replays that differ in these have different rows.
+ROW_OPTIONS = ("name", "sheet", "hidden", "where", "rows")
 MIN_SORTED = 20  # distinct values that are hardly sorted by chance
 
 

@@ -32,7 +32,7 @@ from spn.traces.tables.meaning import Meaning, Reading
 from spn.traces.tables.notation import Content
 from spn.traces.tables.records import shuffle_counted
 from spn.traces.tables.roles import Sample, names_duration
-from spn.traces.tables.selection import load_columns, select_rows
+from spn.traces.tables.selection import count_merged_once, load_columns, select_rows
 from spn.traces.tables.times import Times
 
 
@@ -129,6 +129,7 @@ def _read_table(sample: Sample) -> dict[str, Ints]:
     if not (sheet.sample_size and columns):
         help = "a line for each step, a column for each operation"
         raise make_error(DataError, "E0803", f"{sheet.path} holds no recorded step", help=help)
+    sheet = count_merged_once(sheet, columns, are_durations=True)
     loaded = load_columns(sheet, columns + counts)
     # The unit is meant for the columns without one. If there are none, it must agree.
     is_mixed = any(c.scale is None for c in columns)

@@ -168,8 +168,8 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
     source : str, optional
         Description of the data for reports.
     **reading : str
-        How to read a file or DataFrame: ``column``, ``unit``, ``where``, ``rows``, ``counts``,
-        ``dates``, ``decimal``, ``sheet``, ``format`` and ``pattern``, as for :func:`spn.read_trace`.
+        How to read a file or DataFrame: ``column``, ``unit``, ``where``, ``counts``, ``dates``,
+        ``pattern`` and others, as for :func:`spn.read_trace`.
 
     Returns
     -------

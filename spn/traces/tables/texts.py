@@ -1,7 +1,6 @@
 """A column of cells in one buffer, on which NumPy works without a Python object for each cell."""
 
-import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import chain
 from typing import overload
@@ -100,16 +99,15 @@ class Texts(Sequence[str]):
         cells, codes = self.distinct
         return np.array([bool(predicate(cell)) for cell in cells], dtype=bool).take(codes)
 
-    def group_by_form(
-        self, pattern: re.Pattern[str]
-    ) -> Iterator[tuple[re.Match[str], Ints, Bytes]]:
-        """Yield each form that matches a pattern, with its rows and the bytes of their cells."""
+    def group_by_form(self, accepts: Callable[[str], object]) -> Iterator[tuple[str, Ints, Bytes]]:
+        """Yield each form that is accepted, with its rows and the bytes of their cells."""
         forms, codes = self.forms
-        matches = [(code, m) for code, m in enumerate(map(pattern.fullmatch, forms)) if m]
-        for batch, part in self._split():
-            for code, match in matches:
-                if len(rows := np.flatnonzero(codes[batch] == code)):
-                    yield match, batch.start + rows, part.read_bytes(len(match[0]), rows)
+        accepted = [(code, form) for code, form in enumerate(forms) if accepts(form)]
+        size = _BATCH * (1 + len(accepted) // 16)  # Each form must get enough rows to pay off.
+        for first in range(0, len(self), size):
+            for code, form in accepted:
+                if len(rows := first + np.flatnonzero(codes[first : first + size] == code)):
+                    yield form, rows, self.read_bytes(len(form.encode()), rows)
 
     def _factorise(self, table: bytes | None) -> tuple[list[str], Ints]:
         positions: dict[Buffer, int] = {}
@@ -147,10 +145,10 @@ class Texts(Sequence[str]):
         return rows[is_leader], (np.cumsum(is_leader) - 1)[leaders]
 
 
-def read_digits(cells: Bytes, positions: Sequence[int]) -> NDArray[np.uint64]:
-    """Return the integers whose digits, up to 19, are at some positions of each cell."""
-    values = np.zeros(len(cells), dtype=np.uint64)
+def read_digits[T: np.integer](cells: Bytes, positions: Iterable[int], kind: type[T]) -> NDArray[T]:
+    """Return the integers whose digits are at some positions of each cell."""
+    values = np.zeros(len(cells), dtype=kind)
     for position in positions:
-        values *= np.uint64(10)
-        values += cells[:, position] & np.uint8(15)
+        np.multiply(values, 10, out=values)
+        np.add(values, cells[:, position] & np.uint8(15), out=values)
     return values
