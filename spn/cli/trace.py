@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 from typer import Argument
 
@@ -46,6 +46,9 @@ class ShowTrace(TableCommand):
     """
 
     files: Annotated[list[str], Argument(metavar="TRACE", help="Trace files or folders.")]
+    censored: Annotated[
+        Literal["0"] | None, option("Take durations that seem to be cut short as complete.")
+    ] = None
     warmup: Warmup = None
     layout: TracedLayout = None
     strict: Strict = False
@@ -59,7 +62,8 @@ class ShowTrace(TableCommand):
         return OutputKind.RECORDS
 
     def run(self) -> int:
-        records = read_records(list(map(trace_path, self.files)), self.reader_options())
+        options = self.reader_options() | self.values("censored")
+        records = read_records(list(map(trace_path, self.files)), options)
         trace = records.trace
         require_durations(trace)
         if self.strict:

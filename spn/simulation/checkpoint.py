@@ -156,7 +156,7 @@ def open_checkpoint(
     else:
         stored, checkpoint.record = _decode(checkpoint.path, content)
         held = _describe_work(stored, checkpoint.record)
-        as_written = replace(of, digest=digest(stored.writer.view(model)))
+        as_written = replace(of, digest=stored.writer.find_digest(model, stored.digest))
         _check_identity(checkpoint.path, stored, as_written, held)
         stored.writer.check_meaning(model, path, held, has_horizon=bool(options.get("horizon")))
         checkpoint.of = replace(of, results=stored.results)

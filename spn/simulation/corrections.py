@@ -10,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from spn.core.distributions.base import Distribution
+from spn.core.distributions.phases import SORTING
 from spn.core.errors import DataError, SpnError, make_error
 from spn.core.expr.nodes import Atom
 from spn.core.files import StrPath
@@ -29,6 +30,7 @@ from spn.core.model import Model, get_folded
 from spn.core.net.interruptions import find_interruptible
 from spn.core.net.model import FLUSH, INPUT, find_arc_places, timed_transitions
 from spn.core.note import GROWTH_KINDS, NoteKind
+from spn.core.provenance import digest
 from spn.core.result import Result
 from spn.core.version import __version__
 from spn.routes.jobs.delays import find_quorum_measures, list_job_moves
@@ -214,6 +216,16 @@ class Writer:
             for t in model.net.transitions
         )
         return replace(model, net=replace(model.net, transitions=transitions))
+
+    def find_digest(self, model: Model, stored: str) -> str:
+        """Return the digest that this writer gave the model, which may be the `stored` one."""
+        found = digest(self.view(model))
+        if found == stored or self.revision >= JOBS_REVISION or not model.text_definition:
+            return found
+        with SORTING.set("quicksort"):
+            net = model.text_definition.rebuild_unexamined({}).net
+            is_stored = digest(self.view(replace(model, net=net))) == stored
+        return stored if is_stored else found
 
     def check_meaning(
         self, model: Model, path: StrPath, *notes: str, has_horizon: bool = False

@@ -14,6 +14,7 @@ import pytest
 
 import spn as api
 from spn.core import resources
+from spn.core.distributions.phases import SORTING
 from spn.io import sources
 from spn.io.stored_models import StoredModels
 from spn.sgd.mechanism import read_bundled
@@ -305,3 +306,21 @@ def test_a_plan_names_the_changed_file_and_its_stored_results(request):
     library.edit("library/worker.spn", r"\Z", "place unused = 1\n")
     text = " ".join(str(PLANS["plan"](checkpoint="run", n_jobs=1)).split())
     assert "library/worker.spn has changed" in text and "stored results were steps =" in text
+
+
+def test_a_checkpoint_with_unstably_sorted_phases_opens(spn, monkeypatch):
+    """0.8.0 left the order of steps with equal sums to the processor."""
+    rows = (f"{k % 7 + 1},{8 - k % 7 + k % 2}\n" for k in range(500))
+    Path("steps.csv").write_text("a_ms,b_ms\n" + "".join(rows))
+    Path("m.spn").write_text(
+        'dist step = phases(gamma(mean = 1 s, cv = 0.3), "steps.csv")\n'
+        "place p = 1\ntimed t : p -> p ~ part(step, 0, 0.5)\nmeasure x = throughput(t)\n"
+    )
+    command = "simulate", "m.spn", "--seed", "1", "--checkpoint", "m.checkpoint"
+    with monkeypatch.context() as patch, SORTING.set("quicksort"):
+        patch.setattr(
+            corrections, "CORRECTIONS", corrections.CORRECTIONS[: corrections.JOBS_REVISION - 2]
+        )
+        assert spn(*command).code == 0
+    done = spn(*command)
+    assert done.code == 0 and "resumed" in done.out + done.err

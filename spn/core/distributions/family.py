@@ -14,7 +14,7 @@ from fractions import Fraction
 from spn.core.distributions.base import FULL, Distribution, Style
 from spn.core.distributions.percentiles import USUAL, Shapes, is_statistic, match_statistics
 from spn.core.expr.nodes import Exact
-from spn.core.immutable import ADDED, immutable
+from spn.core.immutable import immutable
 
 MAX_MAGNITUDE = 1e100  # third moments and ratios of such numbers still fit into a float
 SUPPORTED_RANGE = "between 1e-100 and 1e100 in magnitude"
@@ -82,7 +82,7 @@ class Family:
     distribution: type[Distribution]
     forms: tuple[Form, ...]
     summary: str
-    shapes: Shapes | None = field(default=None, metadata=ADDED)
+    shapes: Shapes | None = field(default=None, compare=False)
 
     def signatures(self) -> str:
         texts = [form.signature() for form in self.forms]

@@ -4,9 +4,10 @@ A slow training step is not equally slow in all layers: a stall of the input fal
 :class:`Phases` keeps this by dividing each draw like a recorded step that was about as slow.
 """
 
+from contextvars import ContextVar
 from fractions import Fraction
 from functools import cached_property, lru_cache
-from typing import ClassVar
+from typing import ClassVar, Literal
 
 import numpy as np
 
@@ -23,6 +24,9 @@ from spn.core.immutable import immutable
 
 QUANTILES = 4096  # of the total, which the table of parts has as its rows
 FITTING_ROUNDS = 20
+# How examples with equal sums are ordered. With NumPy's default, which the checkpoints of 0.8.0 need
+# to recognise their model, that depends on the processor.
+SORTING = ContextVar[Literal["stable", "quicksort"]]("sorting", default="stable")
 
 
 @immutable(kw_only=True, slots=False, eq=False, enforced=True)
@@ -57,7 +61,7 @@ class Phases(Distribution):
         totals = _list_quantiles(self.total, levels)
         # The last row stands for the whole tail, so it gets what the mean still lacks.
         totals[-1] += max(0.0, QUANTILES * self.total.mean() - totals.sum())
-        ranked = self.examples[np.argsort(self.examples.sum(axis=1))]
+        ranked = self.examples[np.argsort(self.examples.sum(axis=1), kind=SORTING.get())]
         example = (levels * len(ranked)).astype(np.intp)
         shares = _fit_shares(ranked, np.bincount(example, totals, len(ranked)).astype(float))
         ends = np.cumsum(shares, axis=1)[example].T * totals
@@ -113,7 +117,7 @@ def _list_quantiles(distribution: Distribution, levels: Floats) -> Floats:
         return np.array(distribution.quantile(levels), dtype=np.float64)
     values = np.concatenate([part.quantile(levels) for _, part in distribution.parts])
     weights = np.repeat([p / len(levels) for p, _ in distribution.parts], len(levels))
-    order = np.argsort(values)
+    order = np.argsort(values, kind=SORTING.get())
     return np.asarray(values[order][np.searchsorted(np.cumsum(weights[order]), levels)])
 
 

@@ -23,7 +23,12 @@ from spn.traces.tables.limits import find_limit
 from spn.traces.tables.meaning import Meaning, Reading
 from spn.traces.tables.notation import LOWER_BOUND, MISSING
 from spn.traces.tables.roles import Sample
-from spn.traces.tables.selection import make_matcher, parse_condition
+from spn.traces.tables.selection import (
+    list_conditions,
+    make_matcher,
+    parse_condition,
+    shorten_state,
+)
 from spn.traces.tables.texts import Texts
 from spn.traces.tables.times import Loaded, Times
 
@@ -102,7 +107,7 @@ def holds_states(column: Column, texts: Collection[str]) -> bool:
     if _STATUS.search(column.text):
         others = {text for text in present if not _RESPONSE_CODE.fullmatch(text)}
         are_codes = len(others) < len(present) and others <= {"0", "0.0"}
-        return len({text.casefold() for text in texts}) > 1 and not are_codes
+        return len({shorten_state(text).casefold() for text in texts}) > 1 and not are_codes
     others = {text for text in present if not _TRUE.fullmatch(text)}
     is_setting = not others and column.text.lower() == "timeout"  # of 1 s for all rows
     return len(others) < len(present) and not is_setting and all(map(_FALSE.fullmatch, others))
@@ -113,10 +118,12 @@ def require_finished(sample: Sample, meaning: Meaning, times: Times) -> None:
     sheet = sample.sheet
     if "censored" in sheet.options or not meaning.is_measured():
         return
+    # To leave out some states says nothing about the others.
+    selected = {column for _, column, relation, _ in list_conditions(sheet) if relation != "!="}
     for column in filter(names_state, sample.header):
         is_status = _STATUS.search(column.text)
         # Beside step numbers, a status is that of the whole job.
-        if column in {*meaning.columns, *sample.conditioned} or (is_status and sample.counters):
+        if column in {*meaning.columns, *selected} or (is_status and sample.counters):
             continue
         texts = sheet.read_column(column.index)[: len(times.rows)]
         if not holds_states(column, texts.distinct[0]):
@@ -147,16 +154,18 @@ def _shows_only_ends(sample: Sample, meaning: Meaning, states: Texts, times: Tim
 
 def _ask_about_states(series: Series, meaning: Meaning, times: Times) -> SpnError:
     title = series.column.text
-    sizes = Counter(series.texts).most_common()
+    sizes = Counter(map(shorten_state, series.texts)).most_common()
     listed = [f"{shorten(state, 30) or 'empty'} ({size:,})" for state, size in sizes]
     message = f"which rows of {series.sheet.path} are unfinished? {title} is "
     message += list_first(listed, _LISTED_STATES)
     if times.ages is not None:
         end = meaning.columns[0].text
         message += f"; {end} is missing in {count(int((times.ages != NO_TIME).sum()), 'row')}"
-        return _make_question(message, f"{end}=", f"{title}!={series.texts[times.ages.argmax()]}")
+        return _make_question(
+            message, f"{end}=", f"{title}!={series.texts[int(times.ages.argmax())]}"
+        )
     states = "|".join(state for state, _ in sizes[1:4])
-    return _make_question(message, f"{title}={states}", f"{title}!={states}")
+    return _make_question(message, f"{title}={states}", f"{title}={sizes[0][0]}")
 
 
 def require_no_limit(sample: Sample, meaning: Meaning, times: Times, chosen: Ints | slice) -> None:

@@ -47,7 +47,7 @@ def select_data(sheet: Sheet) -> Sheet:
 def states_end(sheet: Sheet) -> bool:
     """Return whether the option ``rows`` says in which line of the table the data end."""
     last = sheet.options.get("rows", "").partition(":")[2].strip()
-    return bool(last) and int(last) <= sheet.grid.lines[-1]
+    return bool(last) and int(last) <= int(sheet.grid.lines[-1])
 
 
 def make_end_error(sheet: Sheet, row: int, problem: str, last: int) -> SpnError:

@@ -104,7 +104,7 @@ def build_trace(sheet: Sheet, table: Table, format_: str, digest: str) -> Trace:
     ranks, about["positions"] = _read_ranks(roles, loaded, len(flags))
     names, operations = _name_operations(sample, meaning, roles, loaded, times.rows)
     # The slowest collectives are alike because they have the largest size.
-    for chosen in () if roles.group else _list_samples(operations, about["is_named"]):
+    for chosen in () if roles.group else _list_samples(operations, "column" in sheet.options):
         require_no_limit(sample, meaning, times, chosen)
     if ages is not None:
         entries = np.flatnonzero(ages[rows] != NO_TIME)

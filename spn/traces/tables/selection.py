@@ -86,6 +86,11 @@ def parse_condition(text: str) -> tuple[str, str, str]:
     return match[1].strip("'\""), match[2], match[3].strip("'\"")
 
 
+def shorten_state(text: str) -> str:
+    """Return a state without the user who has cancelled a job of Slurm."""
+    return "CANCELLED" if _SLURM_STATE.fullmatch(text) and text.startswith("CANCELLED") else text
+
+
 def make_matcher(relation: str, value: str) -> Callable[[str], bool]:
     """Return the test of a cell for = or !=, which ignores the case and the notation of numbers."""
 

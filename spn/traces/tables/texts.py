@@ -97,7 +97,8 @@ class Texts(Sequence[str]):
     def test(self, predicate: Callable[[str], object]) -> Flags:
         """Return which cells meet a condition, which is evaluated once for each distinct cell."""
         cells, codes = self.distinct
-        return np.array([bool(predicate(cell)) for cell in cells], dtype=bool).take(codes)
+        meets: Flags = np.array([bool(predicate(cell)) for cell in cells], dtype=bool).take(codes)
+        return meets
 
     def group_by_form(self, accepts: Callable[[str], object]) -> Iterator[tuple[str, Ints, Bytes]]:
         """Yield each form that is accepted, with its rows and the bytes of their cells."""

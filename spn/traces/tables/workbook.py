@@ -121,7 +121,7 @@ class _Workbook:
         width = max([sheet.start[1] + sheet.width, *(column + 1 for _, column in markup.texts)])
         left: list[Any] = [""] * sheet.start[1]
         right: list[Any] = [""] * (width - sheet.start[1] - sheet.width)
-        numbered = enumerate(sheet.iter_rows(preserve_errors=True))
+        numbered: Iterable[tuple[int, Any]] = enumerate(sheet.iter_rows(preserve_errors=True))
         rows = {i: left + cells + right for i, cells in numbered if _is_filled(cells)}
         for (row, column), text in markup.texts.items():
             rows.setdefault(row, [""] * width)[column] = text

@@ -103,7 +103,15 @@ def test_states_are_asked_about_once(tmp_path):
     path = write_jobs(tmp_path, "RUNNING,600", "FAILED,5")
     fit = spn.fit(path, "exp", censored="State=RUNNING")
     assert fit.mean == pytest.approx((SECONDS.sum() + 605) / 61)
-    assert spn.fit(path, "exp", where="State!=RUNNING").n == 61
+    assert spn.fit(path, "exp", where="State=COMPLETED|FAILED").n == 61
+    with pytest.raises(spn.DataError, match=r"State is COMPLETED \(60\), RUNNING \(1\)"):
+        spn.fit(path, "exp", where="State!=FAILED")
+
+
+def test_cancelled_jobs_are_one_state(tmp_path):
+    path = write_jobs(tmp_path, "CANCELLED by 1000,600", "CANCELLED by 1001,5", "CANCELLED+,7")
+    with pytest.raises(spn.DataError, match=r"State is COMPLETED \(60\), CANCELLED \(3\)"):
+        spn.fit(path, "exp")
 
 
 @pytest.mark.parametrize(
