@@ -217,3 +217,15 @@ def test_rounding_of_a_total_is_no_variation(tmp_path):
     lines = (f"step={10 * k} | loss=3.1 | time={k / 60:.2f}h" for k in range(1, 302))
     seconds = spn.read_trace(write_log(tmp_path, lines)).duration_ns / 1e9
     assert seconds == pytest.approx(6, rel=0.01)
+
+
+def test_last_states_of_bars_are_no_epochs(tmp_path):
+    lines = (f"Epoch {k}: 100%|██| 1200/1200 [40:00<00:00,  2.00s/it]" for k in range(1, 6))
+    assert spn.read_profile(write_log(tmp_path, lines)).step_time == pytest.approx(2)
+
+
+def test_total_in_the_last_row_is_no_step(tmp_path):
+    rows = [f"{10 * k},0.5," for k in range(1, 21)]
+    path = write_log(tmp_path, ["step,loss,train_runtime", *rows, "200,,1159.3"])
+    with pytest.raises(spn.DataError, match="most steps have no train_runtime"):
+        spn.read_trace(path, unit="s")

@@ -209,7 +209,7 @@ def read_series(timer: Timer, lines: list[Line], facts: Facts) -> Series:
     elif "clock" in series.first.fields:  # A bar's rate includes an evaluation that has just ended.
         series.seconds = _drop_pauses(series.seconds, series.paused)
         # Buffered messages can lag behind a bar, so half as many epochs as steps suffice.
-        keeps_pace = len(facts.epochs) > max(2, series.count_steps() / 2)
+        keeps_pace = series.is_numbered and len(facts.epochs) > max(2, series.count_steps() / 2)
         series.may_count_epochs = keeps_pace or bool(_TITLED_EPOCHS.search(series.first.text))
     else:
         _divide_sums(series)

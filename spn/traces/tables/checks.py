@@ -78,6 +78,8 @@ def check_steps(sample: Sample, duration: Column, step: Column | None, seconds: 
             _require_name(sample, duration, f"the column {column.text!r} suggests a summary")
             return 1.0
     own = np.isfinite(seconds) & sample.first_rank
+    if step and not is_per_step and 2 * np.isfinite(seconds).sum() < len(seconds):
+        _require_name(sample, duration, f"most steps have no {duration.text}, which may be a total")
     if step is None or own.sum() <= MIN_GROUP:
         return 1.0
     gaps = np.diff(sample.read_numbers(step)[own], prepend=math.nan)

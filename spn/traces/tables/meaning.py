@@ -109,12 +109,13 @@ def _choose(sample: Sample) -> Meaning:
     spans = [c for c in times if c not in starts + ends + stamps]
     if not spans and len(starts) == len(ends) == 1:
         return Meaning(Reading.DIFFERENCE, (ends[0], starts[0]))
-    spans = [c for c in spans if not sample.is_clock(c)] or spans
+    clocks = list(filter(sample.is_clock, spans))
+    spans = [c for c in spans if c not in clocks] or spans
     if len(spans) > 1 and _are_phases(sample, spans):
         return Meaning(Reading.CELLS, tuple(spans))
     spans = _find_whole_step(sample, spans) or spans
     if len(spans) > 1:
-        raise _ask_for_column(sample, spans, stamps)
+        raise _ask_for_column(sample, list(dict.fromkeys(spans + clocks)), stamps)
     return _interpret(sample, spans[0] if spans else _choose_without_unit(sample, values, stamps))
 
 
