@@ -217,7 +217,8 @@ class TraceCommand(Command):
         str | None, option('Format of a log, such as "step {step} took {time}{unit}".', "REGEX")
     ] = None
     format: Annotated[
-        Literal["log", "table"] | None, option("Kind of a text file (default: by its lines).")
+        Literal["table", "log", "step-log", "pass-log"] | None,
+        option("Kind of a text file: table, log, step-log or pass-log.", "KIND"),
     ] = None
     json: Json = False
 

@@ -30,6 +30,7 @@ OF_STEPS = "of steps"  # The file times a training job.
 IN_ORDER = "in order"  # The rows will not be pooled, so it does not matter how they differ.
 
 _GZIP, _ZSTD = b"\x1f\x8b", b"\x28\xb5\x2f\xfd"
+_SKIPPED_FRAME = b"\x50\x2a\x4d\x18"  # with which pzstd begins
 CHUNK = 1 << 20
 PASSAGE = 1 << 17  # characters
 HEAD = 1 << 16  # bytes used for format detection
@@ -174,7 +175,7 @@ def _create_source(raw: Iterator[bytes], name: str, path: Path | None = None) ->
 
     first = next(raw, b"")
     chunks: Iterator[bytes] = map(record, chain([first], raw))
-    if first.startswith((_GZIP, _ZSTD)):
+    if first.startswith((_GZIP, _ZSTD, _SKIPPED_FRAME)):
         chunks, path = _decompress(chunks, name, first.startswith(_GZIP)), None
     head = b""
     while len(head) < HEAD and (chunk := next(chunks, b"")):

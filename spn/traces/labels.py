@@ -157,6 +157,7 @@ def is_step_time(name: str) -> bool:
 
 def rank_counter(name: str) -> int:
     """Return how reliably a name denotes the step number, or 0 if it does not."""
+    name = name.rpartition(" - ")[2]  # W&B puts the name of the run in front.
     words = [w for w in split_words(name) if not re.fullmatch("idx|id|num|no|n|number", w)]
     counters = [w for w in words if re.fullmatch(rf"{STEP}|update", w)]
     if len(counters) != 1 or not is_step_time(

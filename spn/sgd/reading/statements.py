@@ -28,7 +28,9 @@ def read_statements(files: Sequence[Origin], tensor: int, passes: Mapping[int, i
     settings = _merge_settings(files)
     # DeepSpeed converts the weights, in whatever precision they were loaded.
     dtype = [*settings.get("weights", ()), *settings.get("dtype", ())][-1:]
-    sharding = [*settings.get("zero", ()), *settings.get("fsdp", ())][-1:]
+    sharding = [word for name in ("optimizer", "zero", "fsdp") for word in settings.get(name, ())][
+        -1:
+    ]
     # The Trainer of Hugging Face may count only one shard of FSDP.
     is_shard = bool(sharding) and "shard" in sharding[0]
     return Statements(
@@ -62,7 +64,8 @@ def _count_parameters(settings: Settings, tensor: int) -> float:
     """Return the trained parameters, or 0 if the logs state none, or those of several models."""
     if per_device := settings.get("per_device"):  # The fullest stage of a pipeline sets the pace.
         return max(map(_parse_count, per_device)) * tensor
-    counts = set(map(_parse_count, settings.get("trainable") or settings.get("parameters", ())))
+    everything = () if "adapters" in settings else settings.get("parameters", ())
+    counts = set(map(_parse_count, settings.get("trainable") or everything))
     return counts.pop() if len(counts) == 1 and min(counts) >= MIN_PARAMETERS else 0
 
 

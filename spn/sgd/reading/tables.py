@@ -42,6 +42,13 @@ def read_logged_job(
     has_layout = bool(groups.degrees)
     table, timers = _separate_runs(trace, table, has_layout=has_layout)
     about = trace.parts[table.runs[0].part].about
+    for file in (part for part in trace.parts if "open_passes" in part.about):
+        raise make_job_error(
+            f"{file.path} states {file.about['open_passes']} passes per step: does its timer cover "
+            "a whole step, or one pass?",
+            help="give --format step-log if it counts the optimizer's steps, or --format pass-log if "
+            "it counts the batches of the data loader",
+        )
     steps, warnings = _convert_table(table, warmup, about.get("is_averaged", False))
     workers = _count_logged_workers(trace)
     # A log shows no passes of a pipeline, so its stages count like a tensor-parallel group.

@@ -23,14 +23,19 @@ _SETTINGS: Final = {
     # A log may quote its script or its configuration, as in "5 * 8" or "8 // world_size".
     "accumulation": ("accum", rf"accum(?:ulation.steps|.steps|.grad){_IS}([1-9]\d{{0,4}}(?: \* [1-9]\d?)?)\b(?! *[/*])"),
     "batches": ("accum", rf"accumulate.grad.batches{_IS}([1-9]\d{{0,4}})\b"),  # Lightning's
+    # The Trainer of Hugging Face, the scripts of Accelerate and torchtitan count optimizer steps.
+    "counts_updates": ("step", r"total (optimization) steps|(accumulation) steps \d+, sequence length"),
+    "device_batch": ("instantaneous", rf"instantaneous batch size per device{_IS}([1-9]\d{{0,5}})\b"),
+    "adapters": ("lora", r"\b(q?lora)\b"),
     "micro_batch": ("micro", rf"micro.batch.size(?:.per.gpu)?{_IS}([1-9]\d{{0,5}})\b(?! *[/*])"),
-    "trainable": ("trainable", rf"(?<!non.)trainable.param(?:eter)?s *[:=] *{_COUNT}|{_COUNT} +trainable params"),
+    "trainable": ("trainable", rf"(?<!non.)trainable(?:.param(?:eter)?s)? *[:=] *{_COUNT}|{_COUNT} +trainable params"),
     "per_device": ("param", rf"number of parameters on [^:]*model parallel rank [^:]*: {_COUNT}"),
     "parameters": ("param", rf"\b(?:number of|num|n|total|model).param(?:eter)?s *[:=] *{_COUNT}|{_COUNT} total parameters"),
     "dtype": ("16", r"\b(bf16|fp16|bfloat16)(?:_enabled)? \.+ true|\b(b?float16)_config \.+ enabled=true|"
         r"16(?:bit)? automatic (mixed) precision"),
     "weights": ("dtype", r"(?:params_dtype \.+|under default dtype) torch\.(b?float(?:16|32))"),
-    "zero": ("optimiz", r"zero_optimization_stage \.+ ([1-3])|use_(distributed)_optimizer \.+ true"),
+    "zero": ("stage", rf"zero.(?:optimization.)?stage{_IS}([1-3])\b|^ +\"stage\": ([1-3]),?$"),
+    "optimizer": ("optimiz", r"use_(distributed)_optimizer \.+ true"),
     "fsdp": ("sdp", r"applied ([fh]sdp) to|\bfsdp=\[[^]]*'(full_shard|shard_grad_op|hybrid_shard)'"),
     "overlap": ("overlap", rf"overlap_(?:grad_reduce|comm){_IS}(true|false)\b"),
     "memory": ("mem", r"(?:max allocated|max mem|peak memory \w+): (\d+(?:\.\d+)?)(?= mib| \||$)|"
@@ -120,7 +125,8 @@ class Facts:
                 self.settings[name].append("".join(match.groups("")))
         if "epoch" in lower:
             self.epochs.update(map(int, _EPOCH.findall(lower)))
-        self.sizes += find_statements(position, lower)
+        if not lower.startswith("# "):  # A quoted script may show how to launch another run.
+            self.sizes += find_statements(position, lower)
 
     def note_activity(self, position: int, lower: str, is_bar: bool) -> None:
         """Take note of whether a line shows training or a pause.

@@ -44,6 +44,7 @@ class Timer(NamedTuple):
     is_known_format: bool = False
     is_pattern: bool = False  # given by the user
     may_be_total: bool = False  # since users edit the training loop
+    times_all_passes: bool = False  # of a step, however many are accumulated
     shares_passes: bool = False  # among the workers, so that its accumulation is their sum
     may_time_evaluation: bool = False  # in lines of the same format
     is_cumulative_rate: bool = False  # of one worker, since the first step
@@ -69,25 +70,25 @@ class LogFormat(NamedTuple):
 # In order of preference: a stated time comes before one that is derived from a rate.
 FORMATS: Final = (
     LogFormat(
-        Timer("Megatron"),
+        Timer("Megatron", times_all_passes=True),
         "iteration 100/ 100000 | consumed samples: 3200 | elapsed time per iteration (ms): 1308.8",
         r"elapsed.time.per.iteration.\(?{unit}\)?[:=] *{time}",
         "elapsed",
     ),
     LogFormat(
-        Timer("nanoGPT", may_be_total=True, shares_passes=True),
+        Timer("nanoGPT", may_be_total=True, shares_passes=True, times_all_passes=True),
         "iter 3: loss 10.8, time 469.40ms, mfu -100.00%",
         r"\biter {step}: loss \S+ time:? {time}{unit}, mfu",
         ", mfu",
     ),
     LogFormat(
-        Timer("modded-nanogpt"),
+        Timer("modded-nanogpt", times_all_passes=True),
         "step:3/40 train_time:894ms step_avg:298.00ms",
         r"\bstep:{step}/\d+ .*train_time:{total}{unit}",
         "train_time:",
     ),
     LogFormat(
-        Timer("llama2.c"),
+        Timer("llama2.c", times_all_passes=True),
         "3 | loss 9.1042 | lr 1.500000e-06 | 250.00ms | mfu 30.10%",
         r"(?<!\S){step} \| loss \S+ \| lr \S+ \| {time}{unit} \| mfu",
         "| mfu",
@@ -105,20 +106,20 @@ FORMATS: Final = (
         "+/-",
     ),
     LogFormat(
-        Timer("DeepSpeed pipeline"),
+        Timer("DeepSpeed pipeline", times_all_passes=True),
         "steps: 2 loss: 10.6521 iter time (s): 1.337 samples/sec: 23.934",
         r"\bsteps: {step} loss: \S+ iter time \({unit}\): {time}",
         "iter time",
     ),
     LogFormat(
-        Timer("DeepSpeed timers", prints_every_step=True),
+        Timer("DeepSpeed timers", prints_every_step=True, times_all_passes=True),
         "[Rank 0] time (ms) | fwd: 288.00 | bwd: 624.00 | bwd_inner: 480.00 | step: 48.00",
         r"time \({unit}\).*\| (?:forward|fwd): {time} .*\| (?:backward|bwd): {backward} "
         r".*\| step: {update}",
         "| step: ",
     ),
     LogFormat(
-        Timer("DeepSpeed"),
+        Timer("DeepSpeed", times_all_passes=True),
         "epoch=0/micro_step=10/global_step=10, RunningAvgSamplesPerSec=110.8, CurrSamplesPerSec=111.3",
         r"(?:global_step=|\] \d+/){step},.* (?:Curr)?SamplesPerSec={samples}",
         "samplespersec=",

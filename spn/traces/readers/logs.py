@@ -7,7 +7,7 @@ import math
 import re
 from collections import defaultdict
 from collections.abc import Iterable
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 
@@ -15,6 +15,7 @@ from spn.core.errors import DataError, SpnError, make_error
 from spn.traces.errors import make_content_error, make_meaning_error
 from spn.traces.files import Options, Source
 from spn.traces.labels import UNITS, WORK_RATE
+from spn.traces.parts import Parts
 from spn.traces.readers.log_bars import Groups, read_keras_epochs, select_training
 from spn.traces.readers.log_facts import Facts
 from spn.traces.readers.log_formats import (
@@ -34,7 +35,7 @@ from spn.traces.readers.log_series import (
     find_question,
     read_series,
 )
-from spn.traces.readers.log_sizes import describe_run
+from spn.traces.readers.log_sizes import Statement, describe_run
 from spn.traces.readers.log_text import clean_lines, refuse_wrapped
 from spn.traces.records import MIXED_SIZES, NO_TIME, Kind, Layer, Origin, Trace
 from spn.traces.table import Marks, Table, finish
@@ -79,7 +80,7 @@ def read(source: Source, options: Options) -> Trace:
     pattern = compile_user_pattern(options["pattern"]) if "pattern" in options else None
     unit = options.get("unit", "")
     scale = parse_unit(unit, source.path) if unit else None
-    lines = source.lines() if "format" in options else refuse_wrapped(source, pattern)
+    lines = source.lines() if options.get("format") == "log" else refuse_wrapped(source, pattern)
     groups, facts, breakdowns, n_lines = _collect(lines, pattern, unit)
     if not groups:
         what = "has no line that matches the pattern" if pattern else "is of no known format"
@@ -102,7 +103,8 @@ def read(source: Source, options: Options) -> Trace:
         ):
             example = f"{other.median:.4g} s from {other}"
             table.problem("line of another timer, left out", example, len(other.lines))
-    run, mixture = describe_run(facts.sizes, {rank for _, rank, _ in groups}, chosen.positions)
+    sizes = [*facts.sizes, *_derive_replicas(facts)]
+    run, mixture = describe_run(sizes, {rank for _, rank, _ in groups}, chosen.positions)
     if mixture:
         table.problem(MIXED_SIZES, mixture)
     about = {"matched": str(chosen), "rates": _read_rates(chosen), **run}
@@ -112,17 +114,57 @@ def read(source: Source, options: Options) -> Trace:
         about["open_batch"] = list(batch)  # The user may yet give the number of workers.
     about["timers"] = read_parts(chosen, breakdowns)
     about["global_batch"] = chosen.lines[-1].batch if chosen.lines[-1].batch_is_global else 0
-    about["settings"] = dict(facts.settings)
-    if chosen.may_time_passes:
-        about["settings"].pop("micro_batch", None)
-    elif "accumulation" in facts.settings or chosen.passes > 1:  # Lightning's bar times passes.
-        about["all_passes" if chosen.timer.shares_passes else "passes"] = facts.accumulation
+    about |= _describe_passes(chosen, facts, options.get("format"))
+    if options.get("format") == "pass-log":
+        if facts.accumulation == 1:
+            message = f"{source.path} does not state that a step has several passes"
+            raise make_meaning_error(message, help="omit --format, and give -p accumulation=N")
+        _join_passes(chosen, about["timers"], facts.accumulation)
     about["is_averaged"] = chosen.is_averaged
     about["excludes_waiting"] = excludes_waiting(breakdowns)
     origin = Origin(
         path=source.path, format="training log", events=n_lines, sha256=source.sha256, about=about
     )
     return _build_trace(table, chosen, origin)
+
+
+def _derive_replicas(facts: Facts) -> list[Statement]:
+    """Return the replicas that the batches of Hugging Face's Trainer imply, if no line has a size."""
+    if "device_batch" not in facts.settings or any(s.size > 1 for s in facts.sizes):
+        return []
+    replicas = facts.batch.total / (int(facts.settings["device_batch"][-1]) * facts.accumulation)
+    return [Statement(0, "data", int(replicas))] if replicas and replicas.is_integer() else []
+
+
+def _describe_passes(series: Series, facts: Facts, kind: str | None) -> dict[str, Any]:
+    """Return the settings and the passes of a step, and whether a line may time only one pass."""
+    settings = dict(facts.settings)
+    is_answered = kind in ("step-log", "pass-log")
+    if series.may_time_passes and not is_answered:
+        settings.pop("micro_batch", None)
+        return {"settings": settings}
+    if not settings.keys() & {"accumulation", "batches"}:
+        return {"settings": settings}
+    passes = facts.accumulation
+    about = {"settings": settings, "all_passes" if series.timer.shares_passes else "passes": passes}
+    is_named = re.search(r"(?i)(global|opt(im(izer)?)?).step", series.first.text)
+    is_known = is_named or series.timer.times_all_passes or "counts_updates" in settings
+    if not (is_answered or is_known or passes in (1, series.passes)):
+        about["open_passes"] = passes
+    return about
+
+
+def _join_passes(series: Series, timers: Parts, passes: int) -> None:
+    """Convert the times of single passes to those of steps. Consecutive passes are added up."""
+    rows = np.flatnonzero(series.valid)
+    size = passes if series.gap == 1 and len(rows) >= passes else 1
+    groups = rows[: len(rows) // size * size].reshape(-1, size)
+    means = series.seconds[groups].mean(axis=1)
+    series.seconds = np.full(len(series.seconds), math.nan)
+    series.seconds[groups[:, 0]] = passes * means
+    series.steps = series.steps // passes
+    for kind in timers.keys() - {"entry"}:
+        timers[kind] = passes * timers[kind]
 
 
 def _list_series(groups: Groups, facts: Facts, path: str, *, has_pattern: bool) -> list[Series]:

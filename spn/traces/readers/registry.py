@@ -42,6 +42,7 @@ from spn.traces.tables.sheet import TABLE_OPTIONS, Report, Sheet
 lazy from spn.traces.readers import logs
 
 MAX_RECENT_TABLES = 2
+_LOG_KINDS = ("log", "step-log", "pass-log")
 # A log resembles JSON if it begins with a record of Docker, or with the rest of a colour code.
 _JSON_LIKE_LOG = re.compile(rb'\{"log":|\[[\d;]+m')
 SheetOpener = Callable[[Source, Options, Report], Sheet]
@@ -145,6 +146,7 @@ def read(
         ``{samples}`` (samples/s) and ``{step}``, as in ``"step {step} took {time}{unit}"``.
     **options : str
         ``format`` (log or table) says what a text file is, in place of the decision by its lines.
+        step-log and pass-log also say whether the lines of a log time steps or single passes.
         ``column`` names the timer of a log, or the column of a table. For a table, it may also be
         a difference such as ``"Closed - Opened"``, or ``"diff(elapsed_s)"`` for the differences
         between rows. ``unit`` (ns, us, ms, s, min, h or d) is that of durations that state none.
@@ -224,9 +226,9 @@ def sound(trace: Trace) -> Trace:
 def choose_reader(source: Source, options: Options) -> Reader:
     """Return the reader of a file. Raise DataError if there is none, or it lacks an option."""
     kind = options.get("format", "log" if "pattern" in options else None)
-    if kind not in (None, "log", "table"):
-        raise make_meaning_error(f"format must be log or table, got {kind!r}")
-    reader = LOG if kind == "log" else find_reader(source)
+    if kind not in (None, "table", *_LOG_KINDS):
+        raise make_meaning_error(f"format must be table, {', '.join(_LOG_KINDS)}, got {kind!r}")
+    reader = LOG if kind in _LOG_KINDS else find_reader(source)
     if kind == "table" and not (reader and reader.open_sheet):
         reader = JSON if jsontrace.recognises(source.head) else CSV
     if reader is None:

@@ -35,7 +35,9 @@ from spn.traces.tables.times import Loaded, Times
 MAX_AGE = 10  # of a row without an end, relative to the longest complete duration
 _TRUE = re.compile(r"(?i)1(\.0*)?(e[+-]?0+)?|t|true|y|yes")
 _FALSE = re.compile(r"(?i)0(\.0*)?(e[+-]?0+)?|f|false|n|no")
-_STATUS = re.compile(r"(?i)(state|status)( name| category)?$")
+_STATUS = re.compile(
+    r"(?i)(state|status|statut|stato|estado|état|zustand|статус)( name| category)?$"
+)
 _FLAG = re.compile(
     r"(?i)(is|was|right)?[ _-]?(censor\w*|timed?[ _]?out|killed|preempted|truncated|aborted)"
 )

@@ -3,20 +3,20 @@
 import math
 import re
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
 import numpy as np
 
-from spn.core.arrays import Flags
+from spn.core.arrays import Flags, Ints
 from spn.core.errors import DataError, SpnError, make_error
 from spn.traces.errors import advise_option, make_meaning_error
 from spn.traces.labels import UNITS
 from spn.traces.tables.cells import Series, parse_durations
-from spn.traces.tables.columns import OPERATION_COLUMNS, parse_header
+from spn.traces.tables.columns import OPERATION_COLUMNS, Column, parse_header
 from spn.traces.tables.notation import MISSING, is_value
-from spn.traces.tables.sheet import Sheet
+from spn.traces.tables.sheet import EXAMINED_ROWS, Sheet
 
 MAX_FOOTER = 30  # rows
 MAX_PHASES = 8  # So few operations may be the phases of a step, and their total its time.
@@ -37,7 +37,7 @@ def select_data(sheet: Sheet) -> Sheet:
     if "rows" in sheet.options:
         sheet = sheet.select(_find_stated_rows(sheet))
     if len(sheet.titles) > 1 and len(sheet.lines):
-        subtotals = _find_subtotals(sheet)
+        subtotals = _find_subtotals(sheet) | _find_computed(sheet)
         sheet = _leave_out(sheet, subtotals)
         if not states_end(sheet):
             sheet = _leave_out(sheet, _find_footer(sheet, has_groups=bool(subtotals.any())))
@@ -99,6 +99,57 @@ def _find_subtotals(sheet: Sheet) -> Flags:
     return found
 
 
+def _find_computed(sheet: Sheet) -> Flags:
+    """Return the sums and means with any label. They leave a cell empty that the data fill.
+
+    Raises DataError (E0807) if another such row follows the last of them.
+    """
+    found = np.zeros(len(sheet.lines), dtype=bool)
+    columns = sheet.sample if len(found) <= EXAMINED_ROWS else []
+    for cells in (c for c in columns if 0 < c.count("") <= len(c) / 3):
+        rows = list(zip(*columns, strict=True))
+        is_data = np.array(list(map(bool, cells)))
+        end = range(-min(MAX_FOOTER, len(rows)), 0)
+        labelled = [k % len(rows) for k in end if not is_data[k] and _find_label(sheet, rows, k)]
+        others = np.setdiff1d(np.flatnonzero(~is_data), labelled)
+        last = int(np.flatnonzero(is_data)[-1])
+        for _, amounts in _list_amounts(sheet, np.arange(len(rows))) if len(others) else ():
+            is_computed = _are_computed(amounts, is_data, others)
+            if is_computed[0] and is_computed[others < last].all():
+                if not (is_computed.all() or states_end(sheet)):
+                    problem = f"a row follows the summary in line {sheet.lines[last + 1]}"
+                    raise make_end_error(sheet, others[is_computed.argmin()], problem, last)
+                found[others[is_computed]] = True
+    return found
+
+
+def _are_computed(amounts: Ints, is_data: Flags, rows: Ints) -> Flags:
+    """Return which rows hold the sum of the data since the previous one, or end with that of all."""
+    data = np.where(is_data, amounts, 0)
+    sums = np.cumsum(data, dtype=float)[rows]
+    is_last = (rows > np.flatnonzero(is_data)[-1]) & (is_data.sum() > MAX_PHASES)
+    is_mean = (
+        abs(amounts[rows] - sums / is_data.sum())
+        <= np.gcd.reduce(amounts) / 2 + sums / is_data.sum() / 1e6
+    )
+    is_sum, is_part = (
+        np.isclose(amounts[rows], x, rtol=1e-3) for x in (sums, np.diff(sums, prepend=0))
+    )
+    # A column of counts may also have the mean in any row, or equal its first row in the second.
+    is_varied = len(np.unique(amounts[is_data])) > MAX_PHASES
+    is_computed: Flags = (is_part & (len(rows) > 1)) | (is_last & (is_sum | (is_mean & is_varied)))
+    return is_computed & (amounts[rows] > 0)
+
+
+def _list_amounts(sheet: Sheet, rows: Ints) -> Iterator[tuple[Column, Ints]]:
+    """Yield each column that holds amounts, with those of some rows."""
+    silent = replace(sheet, report=lambda *_: None)
+    for column in parse_header(sheet.titles):
+        with suppress(DataError):
+            series = Series(silent, column, sheet.read_column(column.index)[rows], sheet.lines)
+            yield column, parse_durations(series, column.scale or UNITS["s"]).clip(min=0)
+
+
 def _find_footer(sheet: Sheet, *, has_groups: bool) -> Flags:
     """Return the summaries at the end of a table, after checking that the data end above them."""
     positions = np.arange(-len(sheet.lines), 0)  # All positions count from the end.
@@ -143,22 +194,19 @@ def _find_form(text: str) -> str:
 def _check_total(sheet: Sheet, last: int, row: int) -> bool:
     """Return whether a row has a value to check. Raise DataError if none is the sum up to `last`."""
     error = None
-    for column in parse_header(sheet.titles):
-        texts = sheet.read_column(column.index)
-        with suppress(DataError):  # Other columns need not hold amounts.
-            cells = texts[np.r_[: len(texts) + last + 1, row]]
-            series = Series(replace(sheet, report=lambda *_: None), column, cells, sheet.lines)
-            amounts = parse_durations(series, column.scale or UNITS["s"]).clip(min=0)
-            if not (amounts[-1] and amounts[:-1].any()):
-                continue
-            misses = np.abs(np.cumsum(amounts[:-1], dtype=float) - amounts[-1])[-MAX_FOOTER:]
-            # A spreadsheet adds up its cells before it rounds them, and may round the total more.
-            rounding = np.gcd.reduce(amounts) * math.sqrt(len(amounts))
-            if not misses[-1] or (misses.all() and misses[-1] <= rounding + amounts[-1] / 1e4):
-                return True
-            summed = last if misses.all() else last - int(misses[::-1].argmin())
-            problem = f"the total {texts[row]} is not the sum of the rows above it"
-            error = make_end_error(sheet, row, problem, summed)
+    for column, amounts in _list_amounts(sheet, np.r_[: len(sheet.lines) + last + 1, row]):
+        if not (amounts[-1] and amounts[:-1].any()):
+            continue
+        misses = np.abs(np.cumsum(amounts[:-1], dtype=float) - amounts[-1])[-MAX_FOOTER:]
+        # A spreadsheet adds up its cells before it rounds them, and may round the total more.
+        rounding = np.gcd.reduce(amounts) * math.sqrt(len(amounts))
+        if not misses[-1] or (misses.all() and misses[-1] <= rounding + amounts[-1] / 1e4):
+            return True
+        summed = last if misses.all() else last - int(misses[::-1].argmin())
+        problem = (
+            f"the total {sheet.read_column(column.index)[row]} is not the sum of the rows above it"
+        )
+        error = make_end_error(sheet, row, problem, summed)
     if error:
         raise error
     return False

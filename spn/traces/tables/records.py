@@ -321,6 +321,8 @@ def _add_records(
         NO_END: unknown[is_open],
         "cell without a duration, left out": unknown[~is_open],
     }
+    if roles.step and parse_label(meaning.columns[0].text).is_per_step:
+        defects.popitem()  # Loggers write other metrics, as of a validation, in rows of their own.
     for first, problem in sorted((found[0], what) for what, found in defects.items() if len(found)):
         example = f"{names[operations[first]]} in line {lines[rows[first]]}"
         table.problem(problem, example, len(defects[problem]))

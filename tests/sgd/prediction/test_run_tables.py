@@ -199,6 +199,7 @@ def test_repetitions_are_averaged(tmp_path, title, labels, ratio):
 def test_batch_columns_convert_samples_to_steps(tmp_path, batch, total, passes):
     text = f"world_size,local_batch_size,global_batch_size,samples_per_sec\n8,32,{total},{total / 1.25}"
     inputs = Inputs(given_terms=Terms(batch=batch))
+    inputs = inputs.with_params({"accumulation": 1}) if batch else inputs
     mechanisms = [find_mechanism("all-reduce")]
     (run,), warnings = read_runs(
         write(tmp_path, text), mechanisms, ["batch", "accumulation"], inputs
@@ -211,3 +212,9 @@ def test_fixed_global_batch_is_asked_about(tmp_path):
     path = write(tmp_path, "gpus,global_batch_size,samples/s\n1,256,8000\n2,256,10400")
     with pytest.raises(spn.DataError, match=r"-p batch=N\. To keep the global batch of 256"):
         read_runs(path, [find_mechanism("all-reduce")], ["batch"])
+
+
+def test_runs_that_share_their_passes_are_asked_about(tmp_path):
+    path = write(tmp_path, "num_gpus,gradient_accumulation_steps,step_s\n1,8,2.4\n8,1,0.37")
+    with pytest.raises(spn.DataError, match=r"accumulate several passes.*\n.*-p accumulation=N"):
+        read_runs(path, [find_mechanism("all-reduce")], ["accumulation"])

@@ -18,7 +18,7 @@ MEGATRON = """using world size: 4, data-parallel size: 4
 
 @pytest.fixture
 def write(tmp_path):
-    def write(header, seconds=0.9, name="train.log", line="step {} took {} s"):
+    def write(header, seconds=0.9, name="train.log", line="global_step {} took {} s"):
         lines = [line.format(i, seconds) for i in range(1, 13)]
         (path := tmp_path / name).write_text("\n".join([header, *lines]))
         return path
@@ -49,6 +49,9 @@ def time_steps(path, workers, **params):
         ("bf16=True,", "dtype", ""),  # The weights may have 16 or 32 bits.
         ("zero_optimization_stage ...... 0", "mechanism", ""),
         ("zero_optimization_stage ...... 2", "mechanism", "zero2"),
+        ("zero_stage: 3", "mechanism", "fsdp"),
+        ("Number of parameters: 6,738,415,616\nApplying LoRA", "parameters", 0),
+        ("Number of parameters: 6,738,415,616\ntrainable: 4,194,304 (0.06%)", "parameters", 4_194_304),
         ("Applied FSDP to the model", "mechanism", "fsdp"),
         ("  Gradient Accumulation steps = 4", "passes", {1: 4}),
         ("global batch size 48, gradient accumulation steps 2, sequence length 9", "passes", {1: 2}),
@@ -129,3 +132,26 @@ def test_parameters_without_a_precision(write):
     with pytest.raises(spn.DataError, match="-p dtype=bf16"):
         predict(path, workers=4)
     assert inputs_of(predict(path, workers=4, params={"dtype": "fp32"}))["size"][0] == 1e8
+
+
+@pytest.mark.parametrize("line", ["batch {}/60 batch_time {} s", "step {}0 step_time {} s"])
+def test_lines_may_time_passes(write, line):
+    path = write("world size: 1\ngradient_accumulation_steps: 4", 0.4, line=line)
+    with pytest.raises(spn.DataError, match="a whole step, or one pass"):
+        spn.read_profile(path)
+    for kind, seconds in (("step-log", 0.4), ("pass-log", 1.6)):
+        table = predict(path, workers=1, bandwidth="1 GB/s", params=RING, format=kind)
+        assert list(table["step_time"]) == pytest.approx([seconds], rel=0.01)
+
+
+def test_one_accumulation_cannot_keep_the_global_batch_of_two_sizes(write):
+    with pytest.raises(spn.DataError, match="if it does, give -p batch=SAMPLES, and 8 times"):
+        time_steps(write(PASSES), [2, 8])
+    with pytest.raises(spn.DataError, match="16 workers cannot share its 8 passes"):
+        time_steps(write(PASSES), 16)
+
+
+def test_size_follows_from_the_batches_and_not_from_a_comment(write):
+    header = "Instantaneous batch size per device = 4\nTotal train batch size = 128\nGradient Accumulation steps = 4"
+    assert spn.read_profile(write(header)).devices == 8
+    assert spn.read_profile(write("# $ torchrun --nproc_per_node=8 train.py")).lacks_size

@@ -130,3 +130,23 @@ def test_statistics_of_requests_are_fitted_only_by_name(tmp_path):
         spn.fit(path)
     named = spn.fit(path, "exp", column="Average Response Time", unit="ms", counts="1")
     assert named.mean == pytest.approx(0.029)  # 25 to 33 ms, without the row Aggregated
+
+
+def write_groups(tmp_path, *footer, has_subtotals=False):
+    lines = ["Team;Ticket;Dauer (s)"]
+    for team, first in (("Anna", 1), ("Bert", 11), ("Cem", 21)):
+        values = [k * 37 % 101 for k in range(first, first + 10)]
+        lines += [f"{team};T-{first + k};{value}" for k, value in enumerate(values)]
+        lines += [f"{team} Ergebnis;;{sum(values)}"] * has_subtotals
+    (path := tmp_path / "t.csv").write_text("\n".join([*lines, *footer]))
+    return path
+
+
+def test_sums_and_means_are_known_by_their_values(tmp_path):
+    values = [k * 37 % 101 for k in range(1, 31)]
+    mean = f"Mittelwert;;{sum(values) / 30:.1f}"
+    for footer, has_subtotals in ((f"Gesamtergebnis;;{sum(values)}", True), (mean, False)):
+        path = write_groups(tmp_path, footer, has_subtotals=has_subtotals)
+        assert (spn.read_trace(path).duration_ns / 1e9).tolist() == values
+    with pytest.raises(spn.DataError, match=r"(?s)follows the summary.*--rows 2:31"):
+        spn.read_trace(write_groups(tmp_path, mean, "Anzahl;;30"))

@@ -62,36 +62,33 @@ def adopt_logged_passes(inputs: Inputs, workers: int | list[int] | None, has_run
     ):
         return inputs
     passes = job.stated.passes
-    others = {*(workers if isinstance(workers, list) else [workers])} - {job.devices}
+    sizes = {*(workers if isinstance(workers, list) else [workers])}
+    others = sizes - {job.devices}
     is_kept = len(passes) > 1 and len(set(passes.values())) == 1  # as logs of several sizes show
     # Without the size of the gradients, no other number of workers can be predicted.
     if max(passes.values()) > 1 and (others or has_runs) and inputs.settings.size and not is_kept:
-        raise _ask_about_batch(job, others)
+        raise _ask_about_batch(job, set(filter(None, sizes)))
     if job.logged_passes == 1:
         return inputs
     inputs = inputs.with_params({"accumulation": job.logged_passes})
     return replace(inputs, logged=inputs.logged | {"accumulation"})
 
 
-def _ask_about_batch(job: Profile, others: set[int | None]) -> SpnError:
+def _ask_about_batch(job: Profile, sizes: set[int]) -> SpnError:
     total = job.logged_passes * job.devices
-    fixed = (
-        f"-p batch=SAMPLES, and {job.logged_passes * job.replicas} times that as -p global_batch=N"
-    )
-    if job.logged_batch:
-        fixed = f"-p global_batch={job.logged_batch:.0f}"
-    elif (
-        len(others) == 1
-        and (workers := min(filter(None, others), default=0))
-        and total % workers == 0
-    ):
-        fixed = f"-p accumulation={total // workers}"
+    fixed = f"give -p batch=SAMPLES, and {job.logged_passes * job.replicas} times that as -p global_batch=N"
+    if uneven := [workers for workers in sorted(sizes) if total % workers]:
+        fixed = f"{uneven[0]} workers cannot share its {total} passes, so log a run with a smaller batch"
+    elif job.logged_batch:
+        fixed = f"give -p global_batch={job.logged_batch:.0f}"
+    elif len(sizes) == 1:
+        fixed = f"give -p accumulation={total // min(sizes)}"
     message = (
         f"{job.path} states {count(job.logged_passes, 'pass', 'passes')} per step on "
         f"{count(job.devices, 'device')}: does the global batch stay fixed on other numbers?"
     )
     help = (
-        f"if it does, give {fixed}. If each worker keeps its accumulation, give "
+        f"if it does, {fixed}. If each worker keeps its accumulation, give "
         f"-p accumulation={job.logged_passes}"
     )
     return make_job_error(message, help=help)

@@ -297,6 +297,18 @@ def _derive_settings(rows: Sequence[tuple[str, Row]], inputs: Inputs) -> None:
     """Turn the batches and the nodes of a table into the settings in which its runs differ."""
     for where, row in rows:
         _divide_global_batch(where, row, inputs)
+    is_open = not (inputs.job or inputs.terms.global_batch or "accumulation" in inputs.params)
+    passes = {
+        (_read_workers(w, row), _read_number(w, {"accumulation": 1} | row, "accumulation"))
+        for w, row in rows
+    }
+    keeps_batch = len(passes) > 1 and len({workers * n for workers, n in passes}) == 1
+    if is_open and (keeps_batch or min((n for _, n in passes), default=1) > 1):
+        help = (
+            "give the passes to predict for as -p accumulation=N, or keep the global batch fixed "
+            "with -p batch=N and -p global_batch=N"
+        )
+        raise make_run_error("the measured runs", "accumulate several passes in a step", help)
     if not inputs.terms.batch and len({row.get(DEVICE_BATCH) for _, row in rows} - {None}) > 1:
         raise _ask_for_batch([row for _, row in rows])
     for where, row in rows:

@@ -60,9 +60,9 @@ _LAYOUT_HELP = (
 )
 _NODES = re.compile(r"(?i)(n|num|#)?[ _]?(nodes|machines|hosts)")
 _PER_NODE = re.compile(r"(?i)(gpus|devices|workers)( ?/ ?|[ _]per[ _])(node|machine|host)")
-_GLOBAL_BATCH = re.compile(r"(global|total|effective) batch( size)?")
+_GLOBAL_BATCH = re.compile(r"(global|total|effective) batch( size)?|gbs")
 _DEVICE_BATCH = re.compile(
-    r"(per (gpu|device)( train)?|local|micro) batch( size)?|batch( size)? per (gpu|device)"
+    r"(per (gpu|device)( train)?|local|micro) batch( size)?|batch( size)? per (gpu|device)|mbs"
 )
 
 # These cells of a row become settings, depending on the request.
@@ -236,7 +236,7 @@ def _read_sizes(columns: list[Series]) -> tuple[list[Row], list[Column]]:
 def _add_batch(rows: list[Row], series: Series) -> bool:
     """Add the samples of a pass or of a step, if a column such as "Global batch size" has them."""
     words = " ".join(split_words(series.column.text))
-    if "batch" not in words or classify_column(series.texts) is not Content.NUMBER:
+    if classify_column(series.texts) is not Content.NUMBER or not re.search("batch|bs$", words):
         return False
     sizes = parse_numbers(series)
     shares = sizes / [row["workers"] * float(row.get("accumulation", 1)) for row in rows]
@@ -289,6 +289,9 @@ def _name_setting(column: Column, settings: Collection[str]) -> tuple[str, str]:
         return column.text, ""
     title, _, unit = re.sub(r"\s*[\[(](.+)[\])]$", r"\n\1", column.text).partition("\n")
     name = "_".join(title.lower().split())
+    name = (
+        "accumulation" if re.fullmatch(r"(grad(ient)?_)?accum(ulation)?(_steps)?", name) else name
+    )
     # The time of a whole step is a measurement, also for a model with a parameter `step`.
     return (name, unit) if name in settings and name != "step" else ("", "")
 
