@@ -94,5 +94,5 @@ def test_format_overrules_the_decision(write, tmp_path):
     packed = tmp_path / "file.gz"
     packed.write_bytes(gzip.compress("\n".join(["id,message,wait_s", *rows]).encode()))
     assert spn.read_profile(packed, format="log").step_time == pytest.approx(2)
-    with pytest.raises(DataError, match="table, log, .*got 'csv'"):
+    with pytest.raises(DataError, match=r"table, log, .*got 'csv'"):
         spn.read_trace(path, format="csv")

@@ -150,12 +150,14 @@ def match_logged_rate(inputs: Inputs) -> Inputs:
     if stated > 0:
         logged = [(stated, stated / step_time, "samples")]
 
+    shares = 1, job.replicas, job.devices
+
     def is_logged(global_batch: float) -> bool:
         # The rate may be that of the whole job, of a replica or of a device.
         return any(
             math.isclose(samples * parts, global_batch, rel_tol=RATE_TOLERANCE)
             for samples, _, _ in logged
-            for parts in (1, job.replicas, job.devices)
+            for parts in shares
         )
 
     if job.logged_passes:

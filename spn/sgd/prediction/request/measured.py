@@ -368,8 +368,8 @@ def _describe_recording(job: Profile, inputs: Inputs) -> Row:
     workers = job.devices
     row: Row = {"workers": workers, "step_time": job.period or job.step_time}
     if job.logged_workers:  # A log shows few settings, and no mechanism.
-        requested = inputs.specialise(job.bundled_mechanism, workers).get_count("accumulation")
-        if job.logged_passes not in (0, requested):
+        passes = inputs.specialise(job.bundled_mechanism, workers).get_count("accumulation")
+        if job.logged_passes not in (0, passes):
             row["accumulation"] = job.logged_passes
         return row | ({"tensor": job.layout.tensor} if job.layout.tensor > 1 else {})
     row["mechanism"] = job.mechanism
