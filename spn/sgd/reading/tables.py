@@ -77,10 +77,19 @@ def read_logged_job(
         logged_rates=about.get("rates", {}),
         logged_batch=about.get("global_batch", 0),
         stated=read_statements(own_files, groups.degrees.get("tensor", 1), passes),
-        source=f"{count(len(steps), 'step')} from {about.get('matched', format_sum(table.operations))}",
+        source=f"{_count_steps(table.runs)} from {about.get('matched', format_sum(table.operations))}",
         notes=tuple(warnings),
     )
     return job, groups
+
+
+def _count_steps(runs: Sequence[Run]) -> str:
+    """Say how many times were read, and whether they may be means, which hide slow steps."""
+    total = sum(len(run.number) for run in runs)
+    gaps = np.diff(runs[0].number)
+    if len(gaps) and (gap := np.median(gaps)) > 1:
+        return f"{total:,} times, {gap:g} steps apart,"
+    return count(total, "step")
 
 
 def _shows_size(trace: Trace) -> bool:

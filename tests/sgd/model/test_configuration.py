@@ -156,13 +156,11 @@ def test_doubtful_iperf(tmp_path):
 @pytest.mark.parametrize(
     ("column", "warning"),
     [
-        ("grad_accum", "name it accumulation"),
-        ("gradient_accumulation_steps", "name it accumulation"),
         ("bucket_cap_mb", "name it bucket"),
-        ("precision", "ignored: precision"),
         ("gpus_per_node", "name it per_node"),
-        ("model", "ignored: model"),
-        ("data", "ignored: data"),
+        ("precision", None),
+        ("model", None),
+        ("data", None),
         ("run_id", None),
         ("Notes", None),
     ],
@@ -172,6 +170,16 @@ def test_ignored_columns_are_named(tmp_path, column, warning):
     names = {"workers", "step", "accumulation", "bucket", "per_node", "delay", "update"}
     _, warnings = read_runs(tmp_path / "runs.csv", [find_mechanism("all-reduce")], names)
     assert [warning in text for text in warnings] == [True] * bool(warning)
+
+
+@pytest.mark.parametrize("column", ["grad_accum", "gradient_accumulation_steps"])
+def test_column_of_passes_is_read(tmp_path, column):
+    (tmp_path / "runs.csv").write_text(f"workers,step_time,{column}\n2,0.5,4\n")
+    arguments = tmp_path / "runs.csv", [find_mechanism("all-reduce")], {"accumulation"}
+    with pytest.raises(DataError, match="-p accumulation=N"):
+        read_runs(*arguments)
+    (run,), warnings = read_runs(*arguments, held_out=True)
+    assert int(dict(run.params)["accumulation"]) == 4 and not warnings
 
 
 def test_two_optimizer_steps_within_one_mark(tmp_path):
@@ -345,13 +353,12 @@ def test_random_slow_steps_are_seldom_taken_for_periodic():
 def test_clock_of_every_tenth_step_hides_the_variation(tmp_path):
     rows = "".join(f"{10 * k},{2 * k + k % 3 / 10}\n" for k in range(1, 30))
     (tmp_path / "a.csv").write_text("step,elapsed_s\n" + rows)
-    assert "steps apart" in " ".join(spn.read_profile(tmp_path / "a.csv").warnings)
+    assert spn.read_profile(tmp_path / "a.csv").source == "28 times, 10 steps apart, from elapsed_s"
 
 
 @pytest.mark.parametrize(
     ("line", "advice"),
     [
-        ("step {step} micro_step {micro} took {ms} ms", "accumulation=N"),
         ("iter {count} step {step}: loss 2.1, iter time: {ms}ms", "accumulation=8"),
         ("iter {count} step {count}: loss 2.1, iter time: {ms}ms", ""),
     ],
@@ -361,6 +368,15 @@ def test_log_of_accumulated_passes(tmp_path, line, advice):
     (tmp_path / "a.log").write_text("\n".join(lines))
     warnings = " ".join(spn.read_profile(tmp_path / "a.log").warnings)
     assert advice in warnings and ("accumulation" in warnings) == bool(advice)
+
+
+def test_log_with_a_counter_of_passes_is_asked_about(tmp_path):
+    lines = (f"step {k // 8} micro_step {k % 8} took {400 + k % 7} ms" for k in range(161))
+    (tmp_path / "a.log").write_text("\n".join(lines))
+    with pytest.raises(DataError, match="two counters"):
+        spn.read_profile(tmp_path / "a.log")
+    profile = spn.read_profile(tmp_path / "a.log", pattern="step {step} micro.*took {time} {unit}")
+    assert "accumulation=N" in " ".join(profile.warnings)
 
 
 @pytest.mark.parametrize(("slow_rank", "slow_steps"), [(1.3, 1), (1, 1.8)])

@@ -158,7 +158,7 @@ def read_runs(
             problem = "is the recording from which the model is built, so it cannot validate it"
             raise make_run_error(source.path, problem, "give --validate another run")
         rows = list(_list_rows(source, parameters, inputs, warnings))
-        _derive_settings(rows, inputs)
+        _derive_settings(rows, inputs, held_out)
         for where, row in rows:
             name = canonical_name(str(row.get("mechanism", mechanisms[0])))
             if (mechanism := _find_labelled(name, mechanisms)) is None:
@@ -293,7 +293,7 @@ def _list_rows(
         yield from list_rows(source, parameters, warnings)
 
 
-def _derive_settings(rows: Sequence[tuple[str, Row]], inputs: Inputs) -> None:
+def _derive_settings(rows: Sequence[tuple[str, Row]], inputs: Inputs, held_out: bool) -> None:
     """Turn the batches and the nodes of a table into the settings in which its runs differ."""
     for where, row in rows:
         _divide_global_batch(where, row, inputs)
@@ -303,7 +303,8 @@ def _derive_settings(rows: Sequence[tuple[str, Row]], inputs: Inputs) -> None:
         for w, row in rows
     }
     keeps_batch = len(passes) > 1 and len({workers * n for workers, n in passes}) == 1
-    if is_open and (keeps_batch or min((n for _, n in passes), default=1) > 1):
+    # A held-out run is predicted with its own passes, and changes no other prediction.
+    if is_open and not held_out and (keeps_batch or min((n for _, n in passes), default=1) > 1):
         help = (
             "give the passes to predict for as -p accumulation=N, or keep the global batch fixed "
             "with -p batch=N and -p global_batch=N"

@@ -346,6 +346,8 @@ def _describe_unused(columns: list[Series], parameters: Collection[str]) -> Iter
 def _match_parameter(column: str, parameters: Collection[str]) -> str | None:
     """Return the parameter that a word of the column names or abbreviates, or a similar one."""
     names = sorted(set(parameters) - {"step", "workers"})
+    if "per_node" in names and _PER_NODE.fullmatch(column):
+        return "per_node"
     for word in re.findall(r"[a-z]{4,}", column.lower()):
         for name in names:
             if name.startswith(word) and "_" not in name:
