@@ -68,12 +68,12 @@ class ShowTrace(TableCommand):
         require_durations(trace)
         if self.strict:
             sound(trace)
-        if self.output:
+        stated = parse_degrees(self.layout) if self.layout else {}
+        data, recording = summarise(records, stated, self.mark, self.warmup)
+        if self.output:  # Only files that have been read by now are protected from --force.
             print_note(
                 f"{count(write_records(trace, self.output), 'record')} written to {self.output}"
             )
-        stated = parse_degrees(self.layout) if self.layout else {}
-        data, recording = summarise(records, stated, self.mark, self.warmup)
         if recording.step_time:
             data["recording"] = {name: value for name, value, *_ in recording.list_facts()}
         if self.json:

@@ -213,6 +213,7 @@ def test_an_input_is_kept_even_if_it_is_an_earlier_output(command, force):
         "trace d.csv -o d.csv",
         f"{JOB} --workers 2 -o d.csv",
         "trace run -o run/rank0.recording.json",
+        "trace run -o run/rank0.steps.csv",
         "trace run -o run/rank0.pt.trace.json.gz",
         "simulate m.spn --checkpoint d.csv -o a.json",
         "export q.props -o q.prism",

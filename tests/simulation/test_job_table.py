@@ -114,7 +114,7 @@ def test_a_limit_keeps_the_jobs_so_far():
     ("options", "words"),
     [
         ({"horizon": 1}, "several delays"),
-        ({"of": "wait"}, "horizon must be"),
+        ({"of": "wait"}, "needs a horizon"),
         ({"horizon": 1, "of": "weit"}, "no measure weit"),
         ({"horizon": 1, "of": "E(#busy)"}, "no delay"),
         ({"horizon": 1, "of": "time from finish to arrive"}, "no job goes"),
