@@ -58,7 +58,12 @@ def list_conditions(sheet: Sheet) -> Iterator[tuple[str, Column, str, str]]:
 def _leave_out_job_steps(whole: Sheet, sheet: Sheet) -> Sheet:
     """Keep one row for each job of Slurm, whose sacct also lists its steps, such as 5000.batch."""
     columns = {title: index for index, title in enumerate(sheet.titles)}
+    names = sheet.read_column(columns["JobName"]).distinct[0] if "JobName" in columns else None
+    may_have_steps = names is None or not {"batch", "extern"}.isdisjoint(names)
     if (index := columns.get("JobID", columns.get("JobIDRaw"))) is None:
+        if names is not None and may_have_steps and len(set(names)) > 1:
+            message = f"{sheet.path} lists jobs and their steps, such as batch, without their IDs"
+            raise make_meaning_error(message, help="run sacct with -X, or add the column JobID")
         return sheet
     ids = whole.read_column(index)
     is_step = ids.test(lambda text: "." in text)
@@ -67,10 +72,9 @@ def _leave_out_job_steps(whole: Sheet, sheet: Sheet) -> Sheet:
         is_step |= is_cut & ~whole.read_column(index).test(bool)
     else:
         jobs = np.maximum.accumulate(np.where(is_cut, 0, np.arange(len(ids))))
-        names = sheet.read_column(columns["JobName"]).distinct[0] if "JobName" in columns else None
         for row in np.flatnonzero(is_cut).tolist():
             is_step[row] = not is_cut[jobs[row]] and ids[int(jobs[row])].startswith(ids[row][:-1])
-            if not is_step[row] and (names is None or {"batch", "extern"} & set(names)):
+            if not is_step[row] and may_have_steps:
                 where = f"{sheet.path}, line {whole.lines[row]}"
                 message = f"{where}: the ID {ids[row]} is cut off, so it may be of a job or a step"
                 raise make_meaning_error(message, help="run sacct with -P, which cuts nothing off")

@@ -99,6 +99,12 @@ def test_odd_durations_are_counted(tmp_path: Path) -> None:
     }
 
 
+def test_zstd_with_a_long_window(tmp_path: Path) -> None:
+    packer = zstd.ZstdCompressor(options={zstd.CompressionParameter.window_log: 31})
+    (tmp_path / "x").write_bytes(packer.compress(b"ms\n7\n") + packer.flush())
+    assert nanoseconds(read(tmp_path / "x")) == [7_000_000]
+
+
 @pytest.mark.parametrize("module", [gzip, zstd])
 def test_compressed_tables(tmp_path: Path, module: ModuleType) -> None:
     path = tmp_path / "x"

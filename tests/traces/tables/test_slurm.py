@@ -56,6 +56,13 @@ def test_jobs_that_cannot_be_told_from_steps(tmp_path):
         read(tmp_path, sacct(998, "Partition"), column="Elapsed", censored=0)
 
 
+def test_steps_without_ids(tmp_path):
+    with pytest.raises(spn.DataError, match=r"without their IDs\n.*sacct with -X"):
+        read(tmp_path, sacct(1, "JobID"), column="Elapsed", censored=0)
+    assert read(tmp_path, sacct(1, "JobID", steps=()), column="Elapsed", censored=0)[0] == SECONDS
+    assert read(tmp_path, sacct(1, "JobID"), column="Elapsed", where="JobName=batch")[0] == SECONDS
+
+
 @pytest.mark.parametrize("is_parsable", [False, True])
 def test_states(tmp_path, is_parsable):
     text = sacct(10, is_parsable=is_parsable)
