@@ -214,7 +214,8 @@ def _read_chunks(path: Path, display_path: str) -> Iterator[bytes]:
 def _decompress(chunks: Iterator[bytes], path: str, is_gzip: bool) -> Iterator[bytes]:
     stream: Any = _Stream(chunks)  # Only read() is used.
     try:
-        window = {zstd.DecompressionParameter.window_log_max: 31}  # as zstd --long=31 needs
+        # The default limit refuses the files of zstd --long=31.
+        window: dict[int, int] = {zstd.DecompressionParameter.window_log_max: 31}
         with gzip.open(stream) if is_gzip else zstd.open(stream, options=window) as file:
             yield from iter(partial(file.read, CHUNK), b"")
     except (EOFError, gzip.BadGzipFile, zlib.error, zstd.ZstdError) as error:

@@ -137,7 +137,11 @@ def _of_waiting(m: ErrorContext) -> Diagnostic | None:
     if any(a in ("longest", "max") and b == "time" for a, b in pairwise(texts[-6:])):
         message = "the longest delay is a time, and needs E(…), P(…) or quantile(…)"
         return m.error("E0122", message, "write E(longest time from t1 to t2)")
-    if m.last.text == "time" and m.token.kind == "word" and m.token.text not in ("until", "from"):
+    example = {"from": "from t1 to t2", "until": "until #a > 1"}.get(m.token.text)
+    if m.last.text == "time" and example and "(" not in texts[: len(m.before)]:
+        message = f"`time {m.token.text}` is random, and needs E(…), P(…) or quantile(…)"
+        return m.error("E0122", message, f"write E(time {example})")
+    if m.last.text == "time" and m.token.kind == "word" and not example:
         return m.error(
             "E0122",
             f"`time {m.token.text}` is not a valid query",
