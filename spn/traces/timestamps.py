@@ -112,13 +112,16 @@ def compare_with_clock(
     steady = _select_steady(intervals, expected, gaps, rows, resolution)
     stated = expected[steady].sum()
     elapsed = intervals[steady].sum()
-    # Each stretch of consecutive intervals has its own rounding error.
-    rounding = resolution * math.sqrt((steady & ~np.roll(steady, 1)).sum())
+    # Each stretch of consecutive intervals has its own rounding error. A clock that restarts, as
+    # that of a bar does in each epoch, makes the same error each time.
+    restarts = int((intervals < 0).sum())
+    rounding = resolution * max(restarts, math.sqrt((steady & ~np.roll(steady, 1)).sum()))
     error = stated * _estimate_sampling_error(seconds[steady], gaps[steady])
     # If the printed steps are too few to give the mean, the clock is the better estimate anyway.
     sampling = min(3 * error, TIMER_TOLERANCE * stated)
     if abs(stated - elapsed) <= max(CLOCK_TOLERANCE * elapsed, rounding + sampling):
-        return ClockCheck(is_confirmed=bool(elapsed > MIN_SPAN and error < 0.1 * stated))
+        is_long = elapsed > MIN_SPAN * max(1, resolution * restarts)
+        return ClockCheck(is_confirmed=bool(is_long and error < 0.1 * stated))
     # A pause explains only a slower clock. Buffered lines get their timestamps in bursts.
     may_be_pause = elapsed > stated and (steady.sum() < 2 or paused[steady].any())
     is_buffered = elapsed < MIN_STEADY_SHARE * min(total, stated) or total < min(MAX_FLUSH, stated)

@@ -229,3 +229,32 @@ def test_total_in_the_last_row_is_no_step(tmp_path):
     path = write_log(tmp_path, ["step,loss,train_runtime", *rows, "200,,1159.3"])
     with pytest.raises(spn.DataError, match="most steps have no train_runtime"):
         spn.read_trace(path, unit="s")
+
+
+@pytest.mark.parametrize("length", [4, 7, 10, 17])
+def test_truncated_clock_of_short_bars_does_not_overrule_the_rate(tmp_path, length):
+    bar = "loss 0.3: 50%|█| {}/{} [00:{:02}<00:01,  3.57it/s]"
+    lines = [bar.format(k, length, int(0.28 * k)) for k in range(1, length + 1)]
+    trace = spn.read_trace(write_log(tmp_path, lines * 100))
+    assert trace.duration_ns.mean() == pytest.approx(0.28e9, rel=1e-3) and not trace.problems
+
+
+def test_bar_of_ultralytics_is_checked_against_its_clock(tmp_path):
+    def format_bar(k):
+        minutes, seconds = divmod(0.2 * k, 60)
+        clock = f"{minutes:.0f}:{int(seconds):02}" if minutes else f"{seconds:.1f}s"
+        return f"1/9  1.6G  2.3  640: {k // 10}% ━━╸──── {k}/1000 6.0it/s {clock}<4:07"
+
+    path = write_log(tmp_path, map(format_bar, range(1, 1001)))
+    assert spn.read_profile(path).step_time == pytest.approx(0.2, rel=0.01)
+
+
+def test_banner_of_unsloth(tmp_path):
+    banner = [
+        "Num examples = 1,979 | Num Epochs = 3 | Total steps = 372",
+        "Batch size per device = 2 | Gradient accumulation steps = 8",
+        "Data Parallel GPUs = 1 | Total batch size (2 x 8 x 1) = 16",
+    ]
+    bars = (f" 1%|█| {k}/372 [00:{4 * k:02}<20:00,  4.00s/it]" for k in range(1, 12))
+    profile = spn.read_profile(write_log(tmp_path, [*banner, *bars]))
+    assert profile.step_time == pytest.approx(4) and not profile.lacks_size

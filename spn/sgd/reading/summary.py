@@ -185,7 +185,7 @@ def _phase(name: str, times: Floats) -> Section:
     return {
         "name": name,
         "mean": mean,
-        "cv": float(times.std()) / mean,
+        "cv": float(times.std()) / mean if np.ptp(times) else 0.0,
         "least": float(times.min()),
         "most": float(times.max()),
     }

@@ -168,6 +168,12 @@ FORMATS: Final = (
         "it/s",
     ),
     LogFormat(
+        Timer("Ultralytics", _SMOOTHED, may_time_evaluation=True),
+        "1/100  1.68G  2.297  26  1024: 22% ━━╸───────── 241/1083 3.4it/s 1:15<4:07",
+        r"[━╸─] {step}/(?P<length>\d+) (?:{rate}it/s|{time}{unit}/it) (?P<clock>\d+(?:\.\d+|(?::\d\d)+))",
+        "% ",
+    ),
+    LogFormat(
         Timer("tqdm", _SMOOTHED, may_time_evaluation=True),
         "  7%|▋         | 3/40 [00:06<01:14,  2.00s/it]",
         r"\b{step}(?:/(?P<length>\d+|\?)|it) \[(?P<clock>\d+(?::\d\d)+)(?:<[\d:?]+)?, *"

@@ -16,7 +16,7 @@ from spn.core.grouping import group_pairs
 # a machine. A `group` is at most the run: NCCL has several, and each process of Hugging Face's
 # Trainer says "n_gpu: 1". A `mention` is in free text, and gives no size.
 _SIZE: Final = re.compile(
-    r"\b(?:(?P<data>data.parallel.size)|(?P<nodes>nnodes|num_nodes)|"
+    r"\b(?:(?P<data>data.parallel.(?:size|gpus))|(?P<nodes>nnodes|num_nodes)|"
     r"(?P<per_node>(?:nproc|gpus).per.node|(?<![a-z] )(?:gpus|devices)(?==\d|: \d))|"
     r"(?P<world>(?<!local.)world.?size|num.processes|rank \d+ of|gpu number(?=:)|member: \d+(?=/)|"
     r"process \d+, total|starting with(?= \d+ processes))|"
