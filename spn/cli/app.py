@@ -76,7 +76,7 @@ def _root(
 def parse_command(argv: Sequence[str]) -> Command | int:
     """Return the command to run, or an exit code if the command line only asks for help."""
     for before, word in pairwise(_list_words(argv)):
-        if not word.strip(", "):
+        if not word.strip(" " if before == "--decimal" else ", "):  # Elsewhere, commas separate.
             what = before if before.startswith("-") else "a file name"
             raise typer.TyperException(f"{what} must not be empty")
     try:

@@ -204,6 +204,7 @@ def test_every_option_is_read_or_rejected(spn, files, monkeypatch, line):
     ("solve mm1k.spn --seed=1 --seed 2", "--seed may be given only once"),
     ("fit times.csv -voa.svg --output b.svg", "-o may be given only once"),
     ("solve mm1k.spn --for ''", "must not be empty"),
+    ("fit times.csv --decimal ,", "comma"),
     ("solve mm1k.spn --method ''", "--method must not be empty"),
     ("solve mm1k.spn --seed=", "--seed must not be empty"),
     ("solve mm1k.spn --seed x", "expected an integer of at least 0, got 'x'"),

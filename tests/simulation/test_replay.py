@@ -98,6 +98,18 @@ def test_log_in_order_of_completion_keeps_its_rows(tmp_path):
     assert spn.solve(load(tmp_path))["mean"] == pytest.approx(waits.mean() / 1000, rel=1e-9)
 
 
+def test_unsorted_log_under_two_paths_is_refused(tmp_path):
+    times, services = make_log(300, 5)
+    path = (tmp_path / "log.csv").as_posix()
+    text = QUEUE.replace('"log.csv", column = "time"', f'"{path}", column = "time"')
+    write_log(tmp_path, times, services, np.argsort(times + services))
+    with pytest.raises(spn.ModelError, match="out of order"):
+        load(tmp_path, text)
+    write_log(tmp_path, times, services)
+    waits, _ = repeat(times, services, 3)
+    assert spn.solve(load(tmp_path, text))["mean"] == pytest.approx(waits.mean() / 1000)
+
+
 @pytest.mark.parametrize("engine", ["compiled", "python"])
 def test_horizon_starts_with_the_first_row(tmp_path, engine):
     times, services = make_log(300, 6)

@@ -258,3 +258,9 @@ def test_banner_of_unsloth(tmp_path):
     bars = (f" 1%|█| {k}/372 [00:{4 * k:02}<20:00,  4.00s/it]" for k in range(1, 12))
     profile = spn.read_profile(write_log(tmp_path, [*banner, *bars]))
     assert profile.step_time == pytest.approx(4) and not profile.lacks_size
+
+
+def test_times_in_two_units_are_not_taken_for_cut_lines(tmp_path):
+    times = ["55.5s", "58.0s", "1m 2.5s", "57.0s", "1m 1.0s", "59.0s"]
+    path = write_log(tmp_path, [f"step {k} took {t} | loss 2.1" for k, t in enumerate(times, 1)])
+    assert (spn.read_trace(path).duration_ns / 1e9).tolist() == [55.5, 58, 62.5, 57, 61, 59]

@@ -101,7 +101,7 @@ MEANS: dict[str, tuple[str, Line, int, str]] = {
 
 
 @pytest.mark.parametrize("name", MEANS)
-def test_mean_is_read_with_a_warning(tmp_path: Path, name: str) -> None:
+def test_mean_is_read(tmp_path: Path, name: str) -> None:
     header, line, every, warning = MEANS[name]
     seconds, warnings = read_steps(write(tmp_path, line, header, every))
     if name == "running mean":
@@ -113,7 +113,7 @@ def test_mean_is_read_with_a_warning(tmp_path: Path, name: str) -> None:
     else:
         expected = TIMES.mean()
     assert seconds.mean() == pytest.approx(expected, abs=5e-4)  # The lines have three decimals.
-    assert warning in warnings
+    assert warning in warnings if warning else not warnings
 
 
 AMBIGUOUS: dict[str, tuple[str, Line, int]] = {
@@ -260,7 +260,7 @@ def test_phases_beside_a_total(
 
     seconds, warnings = read_steps(write(tmp_path, line, "step,phase,duration_s"))
     assert seconds == pytest.approx(share * TIMES, rel=1e-4)
-    assert warning in warnings
+    assert warning in warnings if warning else not warnings
 
 
 def test_micro_batches_are_added_up(tmp_path: Path) -> None:

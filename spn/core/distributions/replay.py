@@ -56,9 +56,14 @@ class Series:
     def digest(self) -> str:
         """A hash of all that can change a result."""
         digest = hashlib.sha256(self.values.astype("<f8", copy=False))
-        if self.span and self.rows is not None and (np.diff(self.rows) < 0).any():
+        if self.is_reordered and self.rows is not None:
             digest.update(self.rows.astype("<i8", copy=False))
         return f"{digest.hexdigest()} {self.span}"
+
+    @cached_property
+    def is_reordered(self) -> bool:
+        """Whether the values are the gaps of timestamps that had to be sorted."""
+        return bool(self.span and self.rows is not None and (np.diff(self.rows) < 0).any())
 
     @cached_property
     def resolution(self) -> Fraction:

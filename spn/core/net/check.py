@@ -128,7 +128,9 @@ def _check_joint_rows(net: Net) -> Iterator[Diagnostic]:
 
 def _check_replayed_rows(net: Net) -> Iterator[Diagnostic]:
     """Check that the replayed columns of a table have their values in the same rows."""
-    for (leader, first), *others in group_by_table(list_replays(net)):
+    tables = group_by_table(list_replays(net))
+    untimed = [table[0] for table in tables if not any(x.series.span for _, x in table)]
+    for (leader, first), *others in tables:
         for replay, t in {x: t for t, x in others if x != first}.items():
             if not has_same_rows(first, replay):
                 message = (
@@ -136,6 +138,18 @@ def _check_replayed_rows(net: Net) -> Iterator[Diagnostic]:
                     f"({len(replay):,} and {len(first):,} values), so the rows cannot stay together"
                 )
                 help = "give both the same `where`, which selects the rows that have both values"
+                yield _error("E0415", message, t.delay_span, help)
+        # One log may come under two paths, or as two DataFrames. Only one of them would be sorted.
+        arrivals = next((x for _, x in [(leader, first), *others] if x.series.is_reordered), None)
+        for t, replay in untimed:
+            if arrivals is not None and len(replay) == len(arrivals):
+                message = (
+                    f"the timestamps of {arrivals.file} are out of order, and {t.name} replays as "
+                    "many values from another source, so it is unclear which belong together"
+                )
+                help = (
+                    "take both from one path or DataFrame with `column`, or sort the rows by time"
+                )
                 yield _error("E0415", message, t.delay_span, help)
 
 

@@ -151,9 +151,9 @@ def fit(  # noqa: PLR0913 (one keyword for each option)
         Model zeros as a point mass, drop them, or raise an error.
     censored : array_like of bool of shape (n,), str or 0, optional
         Marks right-censored durations, or names the column of a table that does. 0 says that all
-        are complete. Only exp, erlang,
-        gamma, lognormal, weibull, hyperexp, hyper_erlang and mix_lognormal support censoring.
-        The KS distance then uses the Kaplan-Meier estimate and has no p-value.
+        are complete. Only exp, erlang, gamma, lognormal, weibull, hyperexp, hyper_erlang and
+        mix_lognormal support censoring. The KS distance then uses the Kaplan-Meier estimate and has
+        no p-value.
     draws : {"independent"}, optional
         Confirms that a model may draw independently, although the order of the durations matters.
     every : bool, optional

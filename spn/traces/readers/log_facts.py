@@ -23,7 +23,7 @@ _SETTINGS: Final = {
     # A log may quote its script or its configuration, as in "5 * 8" or "8 // world_size".
     "accumulation": ("accum", rf"accum(?:ulation.steps|.steps|.grad){_IS}([1-9]\d{{0,4}}(?: \* [1-9]\d?)?)\b(?! *[/*])"),
     "batches": ("accum", rf"accumulate.grad.batches{_IS}([1-9]\d{{0,4}})\b"),  # Lightning's
-    # The Trainer of Hugging Face, also in Unsloth, the scripts of Accelerate and torchtitan count optimizer steps.
+    # Hugging Face's Trainer, Unsloth, Accelerate's scripts and torchtitan count optimizer steps.
     "counts_updates": ("step", r"total (optimization) steps|(epochs) = [\d,]+ \| total steps|(accumulation) steps \d+, sequence length"),
     "device_batch": ("instantaneous", rf"instantaneous batch size per device{_IS}([1-9]\d{{0,5}})\b"),
     "adapters": ("lora", r"\b(q?lora)\b"),

@@ -191,9 +191,7 @@ def _list_series(groups: Groups, facts: Facts, path: str, *, has_pattern: bool) 
 def _drop_cut(lines: list[Line]) -> list[Line]:
     """Leave out the lines that end within their time, as most others show by going on."""
     name = next((name for name in DURATIONS if name in lines[0].fields), "")
-    whole = [
-        x for x in lines if not name or x.text.partition(x.fields.get(name, " "))[2].strip(".,")
-    ]
+    whole = [x for x in lines if not x.text.rstrip(".,").endswith(x.fields.get(name, "\n"))]
     return whole if 2 * len(whole) > len(lines) else lines
 
 

@@ -43,10 +43,6 @@ def _read(state: Entry, source: Source) -> Trace:
     if _is_resumed(history, last):
         message = f"{source.path} is of a resumed run, so its train_runtime lacks the earlier steps"
         raise make_error(DataError, "E0803", message, help=_HELP)
-    seconds = last["train_runtime"] / last["step"]
-    table = Table()
-    label = table.label("step", Kind.OTHER, Layer.RANGE)
-    table.add(label, table.thread("", ""), NO_TIME, round(1e9 * seconds), entry=0)
     before = history[: history.index(last)]
     evaluations = sum(
         x
@@ -54,11 +50,16 @@ def _read(state: Entry, source: Source) -> Trace:
         for key, x in e.items()
         if key.startswith("eval") and key.endswith("_runtime")
     )
-    if CLOCK_TOLERANCE < (share := evaluations / last["train_runtime"]) < 1:
-        example = f"they take {100 * share:.0f} % of it, and a step without them {(1 - share) * seconds:.4g} s"
-        table.problem("mean that includes evaluations", example)
+    if evaluations >= last["train_runtime"]:
+        message = f"the evaluations in {source.path} take longer than its train_runtime"
+        raise make_error(DataError, "E0803", message, help=_HELP)
+    seconds = (last["train_runtime"] - evaluations) / last["step"]
+    table = Table()
+    label = table.label("step", Kind.OTHER, Layer.RANGE)
+    table.add(label, table.thread("", ""), NO_TIME, round(1e9 * seconds), entry=0)
+    runtime = "(train_runtime − evaluations)" if evaluations else "train_runtime"
     about = {
-        "matched": f"train_runtime / {last['step']:,} steps, a mean that includes evaluations and checkpoints",
+        "matched": f"{runtime} / {last['step']:,} steps, a mean that includes checkpoints",
         "is_averaged": True,
         **_describe_batch(state, last),
     }

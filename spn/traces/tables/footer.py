@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import cache
 
 import numpy as np
 
@@ -106,14 +107,16 @@ def _find_computed(sheet: Sheet) -> Flags:
     """
     found = np.zeros(len(sheet.lines), dtype=bool)
     columns = sheet.sample if len(found) <= EXAMINED_ROWS else []
-    for cells in (c for c in columns if 0 < c.count("") <= len(c) / 3):
-        rows = list(zip(*columns, strict=True))
+    gapped = [cells for cells in columns if 0 < cells.count("") <= len(cells) / 3]
+    rows = list(zip(*columns, strict=True)) if gapped else []
+    list_amounts = cache(lambda: list(_list_amounts(sheet, np.arange(len(rows)))))
+    for cells in gapped:
         is_data = np.array(list(map(bool, cells)))
         end = range(-min(MAX_FOOTER, len(rows)), 0)
         labelled = [k % len(rows) for k in end if not is_data[k] and _find_label(sheet, rows, k)]
         others = np.setdiff1d(np.flatnonzero(~is_data), labelled)
         last = int(np.flatnonzero(is_data)[-1])
-        for _, amounts in _list_amounts(sheet, np.arange(len(rows))) if len(others) else ():
+        for _, amounts in list_amounts() if len(others) else ():
             is_computed = _are_computed(amounts, is_data, others)
             if is_computed[0] and is_computed[others < last].all():
                 if not (is_computed.all() or states_end(sheet)):
@@ -136,7 +139,7 @@ def _are_computed(amounts: Ints, is_data: Flags, rows: Ints) -> Flags:
         np.isclose(amounts[rows], x, rtol=1e-3) for x in (sums, np.diff(sums, prepend=0))
     )
     # A column of counts may also have the mean in any row, or equal its first row in the second.
-    is_varied = len(np.unique(amounts[is_data])) > MAX_PHASES
+    is_varied = (is_last & is_mean).any() and len(np.unique(amounts[is_data])) > MAX_PHASES
     is_computed: Flags = (is_part & (len(rows) > 1)) | (is_last & (is_sum | (is_mean & is_varied)))
     return is_computed & (amounts[rows] > 0)
 

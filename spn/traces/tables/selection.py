@@ -61,7 +61,8 @@ def _leave_out_job_steps(whole: Sheet, sheet: Sheet) -> Sheet:
     names = sheet.read_column(columns["JobName"]).distinct[0] if "JobName" in columns else None
     may_have_steps = names is None or not {"batch", "extern"}.isdisjoint(names)
     if (index := columns.get("JobID", columns.get("JobIDRaw"))) is None:
-        if names is not None and may_have_steps and len(set(names)) > 1:
+        is_sacct = not columns.keys().isdisjoint(("Elapsed", "ElapsedRaw", "End"))
+        if is_sacct and names is not None and may_have_steps and len(set(names)) > 1:
             message = f"{sheet.path} lists jobs and their steps, such as batch, without their IDs"
             raise make_meaning_error(message, help="run sacct with -X, or add the column JobID")
         return sheet

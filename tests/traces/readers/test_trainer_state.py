@@ -25,7 +25,7 @@ def write(tmp_path):
 def test_mean_step_of_one_process(write):
     prediction = spn.predict(write([*LOSSES, END], train_batch_size=8), workers=1, **JOB)
     assert prediction["step_time"][0] == pytest.approx(2.5, rel=0.01)
-    assert "includes evaluations" in str(prediction)
+    assert "includes checkpoints" in str(prediction)
     assert not prediction.job.warnings
 
 
@@ -40,15 +40,17 @@ def test_early_stop_counts_the_steps_taken(write):
     assert spn.read_profile(write([*LOSSES, END], max_steps=9000)).step_time == pytest.approx(2.5)
 
 
-def test_long_evaluations_are_reported(write):
-    path = write([*LOSSES, {"eval_runtime": 1000.0, "step": 2000}, END])
-    assert "20 % of it, and a step without them 2 s" in str(spn.read_trace(path).warnings())
+def test_evaluations_during_the_training_are_subtracted(write):
+    evaluation = {"eval_runtime": 1000.0, "step": 2000}
+    path = write([*LOSSES, evaluation, END, evaluation])
+    assert spn.read_profile(path).step_time == pytest.approx((5000 - 1000) / 2000)
 
 
 @pytest.mark.parametrize(
     ("history", "cause"),
     [
         (LOSSES, "no train_runtime"),
+        ([*LOSSES, {"eval_runtime": 6000.0}, END], "take longer"),
         ([*LOSSES, END | {"train_loss": 0.4}], "resumed"),  # at step 1,000
         ([LOSSES[0], END | {"step": 1000}, LOSSES[1], END], "resumed"),
         ([LOSSES[0] | {"train_runtime": 9.0}, LOSSES[1] | {"train_runtime": 8.0}], "resumed"),

@@ -8,6 +8,7 @@ import pytest
 
 import spn
 from spn.traces.fitting import durations
+from spn.traces.tables import footer as footers
 
 WIDE = "id,path,status,wait_s", "R-{i},/cart,OK,{s}"
 IDS = "id,wait_s", "R-{i},{s}"
@@ -150,3 +151,16 @@ def test_sums_and_means_are_known_by_their_values(tmp_path):
         assert (spn.read_trace(path).duration_ns / 1e9).tolist() == values
     with pytest.raises(spn.DataError, match=r"(?s)follows the summary.*--rows 2:31"):
         spn.read_trace(write_groups(tmp_path, mean, "Anzahl;;30"))
+
+
+def test_columns_with_gaps_are_converted_once(tmp_path, monkeypatch):
+    converted = []
+    parse = footers.parse_durations
+    monkeypatch.setattr(footers, "parse_durations", lambda *a: converted.append(1) or parse(*a))
+    rng = np.random.default_rng(1)
+    frame = pd.DataFrame(rng.exponential(size=(200, 12))).add_prefix("x")
+    frame = frame.mask(rng.random(frame.shape) < 0.1)
+    frame.insert(0, "wait_s", rng.exponential(size=200))
+    frame.to_csv(path := tmp_path / "t.csv", index=False)
+    assert len(spn.read_trace(path, column="wait_s")) == 200
+    assert len(converted) == 13

@@ -77,3 +77,7 @@ def test_a_condition_that_excludes_no_row(tmp_path):
     values, (warning,) = read(tmp_path, text, where="grade!=A")
     assert values == [1, 2]
     assert "grade!=A excludes no row: the column grade has A+" in warning
+
+
+def test_job_called_batch_in_another_table(tmp_path):
+    assert read(tmp_path, "JobName,wait_s\nbatch,3\nweb,1\nbatch,2\n")[0] == [3, 1, 2]
