@@ -264,6 +264,14 @@ class Weights:
             )
         ]
 
+    def is_offloaded(self, device: Any) -> bool:
+        """Return whether most of the trained parameters are kept outside the device."""
+        elements: dict[bool, int] = defaultdict(int)
+        for parameter in self.trained:
+            held = get_shard(getattr(parameter, "ds_tensor", parameter))  # ZeRO-3 leaves a stub.
+            elements[held.device.type != device.type] += self.count_elements(parameter)
+        return elements[True] > elements[False]
+
     def measure(self, optimizers: Any, called: set[int] | None, device: Any) -> dict[str, Any]:
         """Return the bytes of each kind of state, and of the blocks."""
         frozen = self.find_frozen(called)
@@ -280,6 +288,7 @@ class Weights:
             "other_bytes": count_bytes(p for p in others if p.device.type == device.type),
             "optimizer_bytes": round(per_element * sum(map(self.count_elements, self.trained))),
             "blocks": self.list_blocks(frozen),
+            "offload": self.is_offloaded(device),
         }
         if not self.masters and all(optimizer.defaults.get("fused") for optimizer in optimizers):
             sizes["temporary_bytes"] = 0

@@ -140,7 +140,7 @@ class Note:
             label = f"warning[{self.code}]"
         text = f"{label}: {self._format_message()}"
         if self.effect:
-            text += f" (affects about {100 * self.effect:.0f} % of the step time)"
+            text += f" (affects about {100 * min(1.0, self.effect):.0f} % of the step time)"
         return text
 
     def to_dict(self) -> dict[str, Any]:

@@ -47,6 +47,7 @@ RECORDED_SETTINGS = {
     "zero_stage": "ZeRO stage",
     "dataset_size": "samples per epoch",
     "recompute": "recompute",
+    "offload": "parameters offloaded",
     "skipped_passes": "passes left out of a profiled step",
     "host": "host",
     "device_name": "device",
@@ -280,6 +281,8 @@ class Profile:
         The global batch that a log states, or 0.
     stated : Statements
         The other settings that a log states.
+    device_name : str
+        The kind of GPU on which the job ran, or "" if unknown.
     machine_devices : int
         The GPUs of the recorded machine, or 0 if unknown.
     process_devices, process_replicas : int
@@ -325,6 +328,7 @@ class Profile:
     logged_rates: dict[str, list[float]] = field(default_factory=dict)
     logged_batch: float = 0
     stated: Statements = field(default_factory=Statements)
+    device_name: str = ""
     machine_devices: int = 0
     process_devices: int = 1
     process_replicas: int = 1

@@ -277,8 +277,10 @@ def choose_contention(job: Profile) -> float:
     """Return the local time lost per second of overlap with a collective.
 
     NCCL's kernels compete with the computation for the GPU. Only kernels are slowed, so the loss is
-    scaled by the share of the time in which the device is busy.
+    scaled by the share of the time in which the device is busy. A log does not show that share.
     """
+    if job.source and not job.link:
+        return CONTENTION
     contention = find_contention(job)
     busy = sum(step.work + step.background for step in job.steps)
     local = sum(step.local - step.loading for step in job.steps)

@@ -107,7 +107,7 @@ class Inputs:
     @property
     def recorded_device(self) -> str:
         """The name of the GPU from which the time of a pass comes, or "" if none is known."""
-        return "" if "compute" in self.params else str(self.recording.facts.get("device_name", ""))
+        return self.job.device_name if self.job and "compute" not in self.params else ""
 
     @property
     def per_node(self) -> int:
@@ -142,7 +142,7 @@ class Inputs:
         if self.job is None or not recording.facts:
             return {}
         terms = {"batch": recording.batch, "update_memory": recording.sizes.get("temporary_bytes")}
-        terms["recompute"] = recording.facts.get("recompute")
+        terms |= {name: recording.facts.get(name) for name in ("recompute", "offload")}
         if recording.tokens and recording.samples:
             terms["sequence"] = recording.tokens / recording.samples
             if given_terms.batch and recording.batch and self.settings.compute is None:

@@ -141,7 +141,8 @@ def estimate_memory(inputs: Inputs, mechanism: Mechanism, values: Values) -> Mem
     inputs = inputs.with_defaults(mechanism.presets)
     job = inputs.job
     has_size = inputs.settings.size or inputs.traced_size
-    if not has_size or "weights" not in values or inputs.has_unknown_state:
+    is_unknown = inputs.has_unknown_state or may_offload(inputs, mechanism)
+    if not has_size or "weights" not in values or is_unknown:
         return Memory()
     values = dict(values)
     if job and "steps_per_cycle" in values:  # This net only follows the recorded collectives.
@@ -166,6 +167,19 @@ def estimate_memory(inputs: Inputs, mechanism: Mechanism, values: Values) -> Mem
             least = activations.scale(*empirical.LEAST_ACTIVATIONS)
             low = _add_activations(state, least, values).peak
     return replace(memory, low=low, high=(1 + MEMORY_MARGIN) * largest.upper_bound)
+
+
+def may_offload(inputs: Inputs, mechanism: Mechanism) -> bool:
+    """Return whether the parameters may be on the host, as the optimizer is, and nothing says so."""
+    job = inputs.job
+    if job is None or inputs.terms.offload is not None or not find_host_share(job):
+        return False
+    if job.recording.facts.get("zero_stage") in (1, 2):  # These offload only the optimizer.
+        return False
+    return bool(job.recording.facts) or any(
+        Trait.SHARDED_PARAMETERS in m.traits and _frees_parameters(m, {})
+        for m in (mechanism, job.bundled_mechanism)
+    )
 
 
 def _find_activations(inputs: Inputs, *, at_most: bool = False) -> Activations | None:
@@ -320,13 +334,15 @@ def _divide_state(inputs: Inputs, mechanism: Mechanism, values: Values) -> Memor
     if Trait.SHARDED_OPTIMIZER in traits:
         optimizer_share /= shards
     gathered = 0.0
-    if Trait.SHARDED_PARAMETERS in traits and shards > 1:
+    if terms.offload or (Trait.SHARDED_PARAMETERS in traits and shards > 1):
         gradients /= shards
         layer, outside = _find_layer_shares(inputs, values["weights"])
         gathered = layer * values["size"]  # the gradients of a layer, before they are scattered
-        if _frees_parameters(mechanism, values):
+        if terms.offload or _frees_parameters(mechanism, values):
             parameters /= shards
             gathered += min(1, outside + 2 * layer) * values["weights"]  # One is prefetched.
+    if terms.offload:  # The device holds only the layers that it is computing.
+        parameters = gradients = optimizer_share = 0.0
     # DDP copies the gradients to its buckets. ZeRO-1 keeps them there from step to step.
     has_buckets = Trait.BUCKETS in traits and values["workers"] > 1
     # Only a pass that adds to the gradients of an earlier one starts with them in memory.

@@ -109,6 +109,7 @@ class Terms:
     peak_mechanism: str | None = declare("name")
     update_memory: float | None = declare(_BYTES)
     master_weights: bool | None = declare("bool")
+    offload: bool | None = declare("bool")
     recompute: bool | None = declare("bool")
     flash_attention: bool | None = declare("bool")
     fused_loss: bool | None = declare("bool")

@@ -33,6 +33,7 @@ from spn.sgd.model.settings import Values
 from spn.sgd.model.terms import MAX_PASSES, RunLength, measure_length
 from spn.sgd.prediction.calibration.basis import Basis
 from spn.sgd.prediction.diagnosis.advice import find_bucket_size, list_other_buckets
+from spn.sgd.prediction.solving.anchoring import average_steps
 
 # These limits are judgements that keep the search short. A user can give any other value.
 MAX_STAGES = 32  # of a pipeline, unless the layers are given
@@ -88,17 +89,22 @@ class Candidate:
     @cached_property
     def least_duration(self) -> float:
         """A lower bound on the seconds of the run."""
+        anchor = self.basis.anchor
+        values = self.values | {"scaling_loss": self.basis.inputs.settings.scaling_loss or 0.0}
+        seconds = self._bound_step_time(values)
+        if run := anchor.find_run(self.plan):
+            nominal = self._bound_step_time(values | anchor.list_nominal(self.basis.calibrated))
+            seconds = average_steps(seconds, anchor.extend(run, nominal))
         # Rounding keeps equal bounds equal, so that the simplest plan is tried first.
-        return float(f"{self.length.time(self._bound_step_time()):.11g}")
+        return float(f"{self.length.time(seconds):.11g}")
 
-    def _bound_step_time(self) -> float:
+    def _bound_step_time(self, values: Values) -> float:
         mechanism = self.plan.mechanism
         if not (mechanism.is_standard and self.traits >= {Trait.SYNCHRONOUS, Trait.COLLECTIVES}):
             return 0.0  # The reasoning below need not hold for other nets.
-        values = self.values
         inputs = self.basis.inputs
         passes = values["accumulation"]
-        loss = (inputs.settings.scaling_loss or 0.0) * inputs.count_doublings(self.plan.workers)
+        loss = values["scaling_loss"] * inputs.count_doublings(self.plan.workers)
         work = passes * values["compute"] * (1 + loss)
         if inputs.job is None and "step" not in inputs.params:
             # The slowest of n workers is expected beyond the quantile n / (n + 1). Accumulated passes
@@ -107,7 +113,7 @@ class Candidate:
             averaged = 1 if Trait.SHARDED_PARAMETERS in self.traits else passes
             work *= 1 + values["spread"] * ndtri(replicas / (replicas + 1)) / math.sqrt(averaged)
         stages = values.get("stages", 1)
-        transfer = self._bound_transfer()
+        transfer = self._bound_transfer(values)
         update = values["update"] / stages
         if Trait.SHARDED_OPTIMIZER in self.traits and inputs.job:
             # A traced update shrinks with the shard, at most by this factor.
@@ -134,13 +140,13 @@ class Candidate:
             return busy + transfer + update
         return max(busy, transfer) + update
 
-    def _bound_transfer(self) -> float:
+    @staticmethod
+    def _bound_transfer(values: Values) -> float:
         """Return the least seconds for which reducing the gradients occupies a link.
 
         An all-reduce among n members sends 2 (n - 1) / n times the gradients over each link. The
         links within and between nodes work at the same time, so the slower level counts.
         """
-        values = self.values
         stages = values.get("stages", 1)
         nodes = math.ceil(values["workers"] / values["per_node"])
         replicas = values["workers"] / stages

@@ -188,11 +188,13 @@ class Recommendation(Prediction):
         yield from self.decisive_blocks(verbose)
         if verbose:
             yield self._describe_search()
-            yield from self._explanation_blocks(verbose)
+            yield from self._explanation_blocks()
             yield from self._input_blocks(verbose)
             return
         if convert_row(self.nearest).get("memory_verdict") != "fits":
             yield from self.memory.splitlines()[:1]
+        if self.next_measurement:
+            yield self._usual_remedy or self.next_measurement
         yield from self._input_blocks(verbose, ("measured", "estimated", "fitted", "assumed"))
 
     def _describe_search(self) -> str:

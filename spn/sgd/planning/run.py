@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import fields, replace
 from functools import partial
-from itertools import product
+from itertools import chain, product
 from pathlib import Path
 from typing import Any, Literal
 
@@ -57,6 +57,7 @@ from spn.sgd.prediction.request.checks import (
     check_effects,
     check_parameters,
     check_size,
+    require_same_device,
     require_step_time,
 )
 from spn.sgd.prediction.request.measured import Run, read_runs
@@ -169,6 +170,8 @@ def plan(  # noqa: PLR0913 (one keyword for each option)
         first_network = next(iter(profiles[0]))
         lists = {n for n in _PER_PROFILE if len(split_values(request.params.get(n))) > 1}
         profiles = assign_clusters(profiles, request.params, bool(lists - {"compute", "update"}))
+        for inputs in chain.from_iterable(variants.values() for variants in profiles):
+            require_same_device(inputs, request.params)
         candidates = _list_all_candidates(
             _keep_recorded_batch(profiles), request, measured, first_network, context
         )
@@ -522,7 +525,7 @@ def _recommend(
     shows_batch = len({c.basis.inputs.batch for c in candidates}) > 1
     rows = {}
     for finalist in finalists:
-        estimate = _estimate_without_interval(finalist, search.results[finalist])
+        estimate = _estimate_without_interval(search, finalist)
         rows[finalist] = Row(_describe_candidate(finalist, shows_batch), estimate)
     best, prediction = _predict_safest(search, shortlist)
     inputs = best.basis.inputs
@@ -544,7 +547,7 @@ def _recommend(
     summary += _explain_limit(best, candidates, goal, violated)
     if prediction.next_measurement and best.cluster != candidates[0].cluster:
         advice = f"Runs count for the first cluster, so then list {best.cluster} first."
-        prediction = replace(prediction, next_measurement=f"{prediction.next_measurement} {advice}")
+        prediction = prediction.extend_advice("", f" {advice}")
 
     # The settings that the search chose are results, not assumptions.
     chosen = rows[best].coordinates.keys() & {"recompute", *best.plan.overrides}
@@ -640,13 +643,16 @@ def _advise_growth(largest: Candidate) -> str:
     )
 
 
-def _estimate_without_interval(candidate: Candidate, result: Result) -> Result:
+def _estimate_without_interval(search: Search, candidate: Candidate) -> Result:
     """Return the prediction for a plan that is not chosen, with unknown ends of its intervals.
 
     An interval needs two simulations for each uncertain input. For all the plans of a front, that
     would take longer than the search.
     """
-    predicted = add_interval(candidate.basis, candidate.plan, result, {})
+    result = search.results[candidate]
+    predicted = add_interval(
+        candidate.basis, candidate.plan, result, search.anchored[candidate], {}
+    )
     measures = dict(predicted.measures)
     for name, estimate in measures.items():
         if estimate.interval and name != "memory":

@@ -22,10 +22,17 @@ from spn.core.result_table import Row
 from spn.experiments.runner import Context
 from spn.sgd.mechanism import Trait
 from spn.sgd.model.memory import Memory, estimate_memory
-from spn.sgd.model.scenario import ROW, add_scaling_loss, parameter_values, simulate_configurations
+from spn.sgd.model.scenario import (
+    ROW,
+    add_scaling_loss,
+    get_pace,
+    parameter_values,
+    simulate_configurations,
+)
 from spn.sgd.planning.candidates import Candidate, add_recomputation
 from spn.sgd.planning.result import TOLERANCE, Goal, Rank
-from spn.sgd.prediction.solving.anchoring import follow_runs
+from spn.sgd.prediction.calibration.anchor import extrapolate_runs
+from spn.sgd.prediction.solving.anchoring import average_steps, follow_runs
 
 # These limits are judgements that trade the accuracy of the front for time (docs/how-to/plan.md).
 SCREENING_PRECISION = 0.02
@@ -40,7 +47,8 @@ class Search:
 
     ``rows`` has the simulations, ``results`` the same with the scaling loss added, and ``failures``
     the candidates that could not be solved. ``feasible`` has those that are admitted with the memory
-    that their nets need, in the order of their simulation.
+    that their nets need, in the order of their simulation. ``anchored`` has the steps that follow
+    from the largest measured run without the fit.
     """
 
     context: Context
@@ -48,6 +56,7 @@ class Search:
     takes_risks: bool = False  # whether to admit plans that are expected to run out of memory
     rows: dict[Candidate, Row] = field(default_factory=dict)
     results: dict[Candidate, Result] = field(default_factory=dict)
+    anchored: dict[Candidate, float | None] = field(default_factory=dict)
     feasible: list[Candidate] = field(default_factory=list)
     failures: dict[Candidate, SpnError] = field(default_factory=dict)
 
@@ -108,8 +117,11 @@ class Search:
         for candidate in candidates:
             row = self.rows[candidate]
             if row.result:
-                inputs = candidate.basis.inputs
-                self.results[candidate] = add_scaling_loss(inputs, candidate.plan, row.result)
+                basis, plan = candidate.basis, candidate.plan
+                inputs = basis.inputs
+                self.results[candidate] = add_scaling_loss(inputs, plan, row.result)
+                anchored = extrapolate_runs(basis.anchor, basis.calibrated, [plan], self.context)
+                self.anchored[candidate] = anchored.get(plan)
                 values = parameter_values(row.result)
                 memory = estimate_memory(inputs, candidate.plan.mechanism, values)
                 if self.admits(candidate, memory) and candidate not in self.feasible:
@@ -120,10 +132,15 @@ class Search:
     def get_duration(self, candidate: Candidate) -> float:
         """Return the simulated seconds of the run."""
         result = self.results[candidate]
-        if candidate.basis.is_anchored and result["steps"] > 0:
+        if not result["steps"] > 0:
+            return math.inf
+        if candidate.basis.is_anchored:
             result, _ = follow_runs(candidate.basis, candidate.plan, result)
-        steps = result["steps"]
-        return candidate.length.time(candidate.plan.workers / steps) if steps > 0 else math.inf
+        seconds = candidate.plan.workers / result["steps"]
+        if anchored := self.anchored[candidate]:
+            pace = get_pace(result) / result["steps"]  # Discarded steps take time too.
+            seconds = average_steps(seconds, pace * anchored)
+        return candidate.length.time(seconds)
 
     def rank(self, candidate: Candidate, duration: float | None = None) -> Rank:
         """Return the goal's sort key for a duration, by default the simulated one."""

@@ -6,11 +6,19 @@ from spn.core.expr.dimensions import NUMBER, Dimension
 from spn.core.formatting import format_quantity, number
 from spn.core.immutable import immutable
 from spn.sgd.hardware.network import Origin
+from spn.sgd.job.profile import RECORDED_SIZES
 
 # Only --verbose lists the defaults of these details of the nets, which few users could check.
 _TECHNICAL_INPUTS = (
     "algorithm", "sharing", "order", "round_trips", "node_sum", "layers",
     "scaling_loss", "fixed_share", "mechanism", "backend", "prefetch",
+    "first_bucket", "contention", "spread", "delay",
+)  # fmt: skip
+# The same holds for these details of a recording, which `spn trace` lists too.
+_RECORDED_DETAILS = (
+    "layers", "order", "operations", "collectives", "unprofiled step", "profiler overhead",
+    "samples per step", "framework", "host", "processes per host", "passes left out of a profiled step",
+    *RECORDED_SIZES.values(),
 )  # fmt: skip
 _INPUT_PHRASES = {
     "delay 0 s": "no network latency",
@@ -80,8 +88,9 @@ def is_key_input(entry: Assumption) -> bool:
     if entry.origin == "assumed":
         return entry.name not in _TECHNICAL_INPUTS
     if entry.origin == "measured":
-        return entry.name not in ("layers", "order", "operations", "collectives")
-    return entry.is_determined
+        return entry.name not in _RECORDED_DETAILS and entry.value != 0
+    is_from_cluster = entry.origin == "given" and entry.note  # and so not typed by the user
+    return entry.is_determined and not (is_from_cluster and entry.name.endswith("delay"))
 
 
 def describe_input(entry: Assumption) -> str:

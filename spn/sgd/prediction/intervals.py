@@ -49,6 +49,10 @@ from spn.traces.fitting.maxima import estimate_maximum
 
 CONFIDENCE = 0.9
 Z = 1.645  # A standard normal variable lies within ±Z with this confidence.
+# A recording shows nothing typical if it has at most so many steps, and their mean is uncertain by
+# this share. Both are judgements.
+MAX_FEW_STEPS = 4
+MAX_SAMPLING_ERROR = 0.3
 
 
 @immutable(kw_only=True)
@@ -157,6 +161,12 @@ def sampling_error(job: Profile, attribute: str) -> float:
     size = max(2.0, test.effective) if test and test.doubtful else len(times)
     quantile = special.stdtrit(size - 1, (1 + CONFIDENCE) / 2)
     return float(quantile * times.std(ddof=1) / math.sqrt(size) / times.mean())
+
+
+def has_unequal_steps(job: Profile) -> bool:
+    """Return whether the recorded steps are too few and too different to show a typical one."""
+    is_short = len(job.runs[0]) <= MAX_FEW_STEPS and not has_timed_variation(job)
+    return is_short and sampling_error(job, "local") > MAX_SAMPLING_ERROR
 
 
 @lru_cache(maxsize=2)

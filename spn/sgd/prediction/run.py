@@ -27,6 +27,7 @@ from spn.sgd.model.inputs import ClusterSource
 from spn.sgd.prediction.calibration.basis import fit_basis
 from spn.sgd.prediction.diagnosis.explain import explain_prediction
 from spn.sgd.prediction.report.result import Prediction
+from spn.sgd.prediction.request.checks import require_same_device
 from spn.sgd.prediction.request.logged import adopt_logged_passes
 from spn.sgd.prediction.request.measured import add_recordings
 from spn.sgd.prediction.request.plans import list_plans
@@ -145,6 +146,7 @@ def predict(  # noqa: PLR0913 (one keyword for each option)
         sources = replace(sources, jobs=sources.jobs[-1:])
         inputs = read_request(request, sources, cluster)
         del sources  # The records of a trace can take gigabytes.
+        require_same_device(inputs, request.params)
         if measured is None and validate is None and asks_only_memory(inputs, request.mechanisms):
             return predict_memory(request, inputs)
 

@@ -194,10 +194,13 @@ def _count_devices(job: Profile, trace: Trace, groups: Groups) -> Profile:
     devices, replicas = count_process_devices(trace)
     if devices > 1 and not groups.world:  # nn.DataParallel calls NCCL within its one process.
         job = replace(job, steps=[count_as_work(step, step.transfers) for step in job.steps])
-    visible: int = trace.about.get("deviceProperties") or 0
+    visible: list[str] = trace.about.get("deviceProperties", [])
+    # A machine may also have a card for its display, and a job on CPUs may see idle GPUs.
+    is_evident = len(set(visible)) == 1 and job.uses_gpu
     return replace(
         job,
-        machine_devices=facts.get("machine_devices", visible),
+        device_name=str(facts.get("device_name", visible[0] if is_evident else "")),
+        machine_devices=facts.get("machine_devices", len(visible)),
         process_devices=facts.get("process_devices", devices),
         process_replicas=facts.get("process_replicas", replicas),
     )

@@ -122,7 +122,9 @@ def _read(source: Source) -> Trace:
         elif elements and consumer is not None and key == key_of_consumer:
             consumer.take(value)
         elif key == "deviceProperties":  # The list of visible GPUs can arrive in several pieces.
-            about[key] = about.get(key, 0) + (len(value) if isinstance(value, list) else 0)
+            devices = value if isinstance(value, list) else []
+            names = (str(x.get("name", "")) if isinstance(x, dict) else "" for x in devices)
+            about[key] = [*about.get(key, ()), *names]
         elif key in _METADATA_KEYS:
             about[key] = value if not elements else len(value)
         elif key == "otherData" and isinstance(value, dict) and value.get("writer") == TIMELINE:

@@ -26,6 +26,7 @@ from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.means import align_means
 from spn.sgd.model.memory import estimate_memory
 from spn.sgd.model.scenario import TrainingPlan, read_values
+from spn.sgd.prediction.calibration.anchor import Anchor, find_anchor
 from spn.sgd.prediction.calibration.explanations import warn_implausible
 from spn.sgd.prediction.calibration.fitting import FIT_SEED, fit_runs
 from spn.sgd.prediction.calibration.logged_runs import (
@@ -61,6 +62,8 @@ class Basis:
         Whether the memory of a device is only the default of ``spn plan``.
     evidence : Evidence
         How much of each run the known inputs explain.
+    anchor : Anchor
+        The largest runs, from which larger jobs are also extrapolated without the fit.
     """
 
     given: Inputs
@@ -71,6 +74,7 @@ class Basis:
     count: Count | None = None
     assumes_memory: bool = False
     evidence: Evidence = field(default_factory=Evidence)
+    anchor: Anchor = field(default_factory=lambda: Anchor({}))
 
     @property
     def capacity(self) -> float:
@@ -177,7 +181,9 @@ def _add_evidence(basis: Basis, substitutes: Substitutes, context: Context) -> B
     runs = [x for x in posterior.fitted_runs if x.run.plan not in timers]
     context = replace(context, seed=FIT_SEED)
     evidence = weigh_evidence(basis.given, runs, context, timed={plan.workers for plan in timers})
-    basis = replace(basis, evidence=evidence)
+    runs = [loss.fitted for loss in evidence.losses]
+    anchor = find_anchor(basis.calibrated, runs, context, times_links=evidence.times_links)
+    basis = replace(basis, evidence=evidence, anchor=anchor)
     if basis.is_anchored and evidence.worst:
         posterior = replace(posterior, warnings=(_warn_anchored(evidence.worst),))
     elif posterior.explanations:

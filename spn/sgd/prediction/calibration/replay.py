@@ -95,6 +95,12 @@ class Replay:
         """Whether the model explains the measured time."""
         return abs(self.error) <= self.tolerance
 
+    @property
+    def is_remarkable(self) -> bool:
+        """Whether it failed, or shows that the given network is not that of the trace."""
+        error = (self.on_given_network or self.modelled) / self.measured - 1
+        return not self.ok or abs(error) > self.tolerance
+
     def __str__(self) -> str:
         text = self._describe_result()
         if self.on_given_network is None or self.bandwidth is None:

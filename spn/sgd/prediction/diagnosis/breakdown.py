@@ -185,7 +185,7 @@ def _split_step(
         return time_step(work)
 
     parts = _split_local_time(inputs.job, local)
-    if lost := _find_lost_time(inputs, plan, result):
+    if lost := min(_find_lost_time(inputs, plan, result), step_time - local):
         parts["scaling loss"] = lost
         step_time -= lost
     if values.get("loading"):

@@ -18,6 +18,7 @@ from spn.sgd.prediction.calibration.losses import Evidence
 from spn.sgd.prediction.diagnosis.advice import Simulate, select_changes, try_changes
 from spn.sgd.prediction.diagnosis.breakdown import break_down, split_known
 from spn.sgd.prediction.diagnosis.causes import describe_loss, list_causes
+from spn.sgd.prediction.intervals import has_unequal_steps
 from spn.sgd.prediction.report.findings import UNKNOWN, Breakdown
 from spn.sgd.prediction.report.result import Prediction
 
@@ -50,6 +51,7 @@ def explain_prediction(
             prediction = add_breakdowns(basis, prediction, cases, simulate, context, percentiles)
             # The gain of a change depends on why the time is lost.
             is_open = any(b.bottleneck == UNKNOWN for b in prediction.breakdowns[:1])
+            is_open |= bool(prediction.causes)
             trials = try_changes(
                 inputs,
                 prediction,
@@ -96,6 +98,8 @@ def add_breakdowns(
     by_plan = partial_splits | dict(zip(others, whole, strict=True))
     doubted = {plan for plan in others if _is_contradicted(evidence, by_plan[plan])}
     guessed = {plan for plan in others if _rests_on_guess(basis, plan, by_plan[plan])}
+    if basis.inputs.job and has_unequal_steps(basis.inputs.job):  # One may be a warm-up.
+        doubted |= {plan for plan in others if by_plan[plan].bottleneck == "stragglers"}
     by_plan |= {plan: replace(by_plan[plan], bottleneck=UNKNOWN) for plan in doubted | guessed}
     prediction = replace(prediction, breakdowns=tuple(by_plan[plan] for plan in cases))
     is_open = partial_splits or doubted or prediction.alerts or basis.is_anchored

@@ -10,6 +10,7 @@ from spn.core.immutable import immutable
 from spn.core.table import Align, Column, Table, drop_empty_columns
 
 ChangeKind = Literal["fault", "setting", "optimisation"]
+MIN_SHOWN_PART = 0.001  # of a step, which is printed with three digits
 UNKNOWN = "unknown"  # the bottleneck if the measurements show none
 
 
@@ -25,7 +26,8 @@ class Breakdown:
     bottleneck: str
 
     def __str__(self) -> str:
-        parts = ", ".join(f"{name} {format_time(seconds)}" for name, seconds in self.parts.items())
+        least = MIN_SHOWN_PART * sum(self.parts.values())
+        parts = ", ".join(f"{name} {format_time(x)}" for name, x in self.parts.items() if x > least)
         setup = f"{self.mechanism} with {count(self.workers, 'worker')}"
         return f"A step of {setup}: {parts}. Bottleneck: {self.describe_bottleneck()}."
 
@@ -64,6 +66,35 @@ class Change:
     kind: ChangeKind = "setting"
     setting: str = ""
 
+    def advise(self, setup: str) -> str:
+        """Recommend the change to the `setup` in a sentence."""
+        gain = f"+{100 * self.gain:.0f} %"
+        if self.kind == "fault":
+            return f"Found: {self.description}, the gain would be {gain}."
+        how = f" ({self.setting})" if self.setting else ""
+        drawback = f" Drawback: {self.cost}." if self.cost else ""
+        return f"To speed up {setup} by {gain[1:]}, {self.description}{how}.{drawback}"
+
+
+def tabulate_parts(breakdowns: Sequence[Breakdown]) -> list[dict[str, str]]:
+    """Return the cells of a row for each breakdown, by their columns."""
+    parts = dict.fromkeys(name for b in breakdowns for name in b.parts)
+    return [
+        {
+            "time per step": f"{b.mechanism}, {count(b.workers, 'worker')}",
+            **{name: format_time(b.parts.get(name, math.nan)) for name in parts},
+            "median step": format_time(b.median),
+            "99th percentile": format_time(b.p99),
+            "bottleneck": b.describe_bottleneck(),
+        }
+        for b in breakdowns
+    ]
+
+
+def describe_causes(causes: Sequence[Cause]) -> str:
+    """Name the possible causes in a sentence."""
+    return f"Possible causes: {', '.join(f'{cause.name} ({cause.need})' for cause in causes)}."
+
 
 def tabulate_causes(causes: Sequence[Cause]) -> Table:
     """Return the possible causes in three columns."""
@@ -75,10 +106,10 @@ def describe_changes(changes: Sequence[Change], setup: str) -> Iterator[ResultBl
     """Yield a line for each fault, and a table of the other changes to the `setup`."""
     rows = []
     for change in changes:
-        gain = f"+{100 * change.gain:.0f} %"
         if change.kind == "fault":
-            yield f"Found: {change.description}, the gain would be {gain}."
+            yield change.advise(setup)
         else:
+            gain = f"+{100 * change.gain:.0f} %"
             rows.append((change.description, gain, change.setting, change.cost))
     if rows:
         details = Column("gain", Align.RIGHT), Column("how"), Column("drawback")

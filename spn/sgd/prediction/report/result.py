@@ -1,8 +1,9 @@
 """The result of :func:`spn.predict` and its text and JSON forms.
 
-The text is a sequence of *blocks*, each a paragraph or a table. The leading blocks hold the checks,
+The text is a sequence of *blocks*, each a paragraph or a table. The leading blocks hold the answer,
 the main warnings and the predicted table, and can be shown while the explanation is still being
-simulated. The others hold the breakdown of a step, the memory, the advice and the inputs.
+simulated. The others hold the diagnosis, one next step and the inputs that the user has to check.
+That fits on one screen. The verbose form adds all checks, tables and inputs.
 
 Predictions are uncertain by several percent at best, so the text has three significant digits. JSON
 and pandas get the full values in base units.
@@ -35,11 +36,14 @@ from spn.sgd.model.configuration import Configuration
 from spn.sgd.prediction.calibration.replay import Count, Replay
 from spn.sgd.prediction.input_text import Assumption, describe_input, is_key_input
 from spn.sgd.prediction.report.findings import (
+    UNKNOWN,
     Breakdown,
     Cause,
     Change,
+    describe_causes,
     describe_changes,
     tabulate_causes,
+    tabulate_parts,
 )
 from spn.sgd.prediction.report.run_text import (
     MIN_CROSS_VALIDATED,
@@ -58,6 +62,7 @@ MAX_WARNINGS = 3  # without --verbose; a judgement, since a long list hides the 
 _ALWAYS_SHOWN = ("W0808", "W0809")  # The job does not fit in memory, or contradicts a measurement.
 _FAILURES = (NoteKind.MISSING_POINT, NoteKind.NOT_CONVERGED, NoteKind.CONTRADICTION)
 MIN_SHOWN_EFFECT = 0.02  # two runs of a job differ by as much
+MIN_SHOWN_GAIN = 0.05  # without --verbose; a judgement of what is worth changing a job for
 _VERDICTS = {"memory": "memory_verdict", "recomputed_memory": "recomputed_verdict"}  # by measure
 _MEMORY_DETAILS = (*_VERDICTS.values(), "memory_largest_part")
 _INTERVAL_COLUMN = "90 % interval"
@@ -138,12 +143,22 @@ class Prediction(ResultTable):
     validation: tuple[HeldOutRun, ...] = ()
     next_measurement: str = ""
     _cluster_name: str = ""
-    _memory_matters: bool = True  # whether to show memory without --verbose
+    _usual_remedy: str = ""  # replaces `next_measurement` if its cause is the same for every job
+    _memory_matters: bool = True  # whether the table shows memory
+    _asks_memory: bool = True  # whether it does so even without a verdict
     _shows_compute: bool = True  # whether the efficiency rests on more than an assumption
 
     def with_notes(self, *notes: Note) -> Self:
         """Return a copy with these warnings before the others."""
         return replace(self, notes=(*notes, *self.notes))
+
+    def extend_advice(self, before: str, after: str) -> Self:
+        """Return a copy with further text around the advice on the next measurement."""
+        return replace(
+            self,
+            next_measurement=before + self.next_measurement + after,
+            _usual_remedy=self._usual_remedy and before + self._usual_remedy + after,
+        )
 
     def _list_measured(self) -> list[tuple[Run, float] | None]:
         """Return the entry of `runs` for each row, if there is one."""
@@ -223,6 +238,8 @@ class Prediction(ResultTable):
                 cells["leave-one-out error"] = ""
             if not (verbose or self._shows_compute):
                 cells["efficiency"] = ""
+            if not (verbose or self._asks_memory or self._judges_memory):
+                cells["memory"] = cells["verdict"] = ""
             rows.append(cells)
         return drop_empty_columns(tabulate(rows))
 
@@ -236,6 +253,12 @@ class Prediction(ResultTable):
     def _is_synchronous(self) -> bool:
         """Whether all rows have a common step of their workers, by which they can be compared."""
         return all("iterations_per_second" in row.measures for row in self.rows if row.result)
+
+    @property
+    def _judges_memory(self) -> bool:
+        """Whether the memory of any row is more than a lower bound that decides nothing."""
+        peaks = [row.measures["memory"] for row in self.rows if "memory" in row.measures]
+        return any(not peak.is_lower_bound or peak.value > self.capacity for peak in peaks)
 
     def _format_row(self, row: Row) -> dict[str, str]:
         cells = {name: str(value) for name, value in row.coordinates.items()}
@@ -271,9 +294,7 @@ class Prediction(ResultTable):
             and (self.capacity < math.inf or not memory.is_lower_bound)
         ):
             cells["memory"] = format_peak(memory)
-            # Beside measured runs, "unknown" would seem to be a verdict on those.
-            verdict = row.result.details["memory_verdict"]
-            if verdict != "unknown" or not (self.runs or self.validation):
+            if (verdict := row.result.details["memory_verdict"]) != "unknown":
                 cells["verdict"] = verdict
         return cells
 
@@ -304,18 +325,11 @@ class Prediction(ResultTable):
         """Yield the summary, the checks and caveats, and the table."""
         yield from self.alerts
         yield from self.summary
-        if self.runs:
-            yield describe_calibration(self.runs, self._cross_validates(verbose))
         if compared := [x for x in self.validation if not math.isnan(x.predicted)]:
-            yield from describe_validation(compared)
-        if self.job and self.job.source:
-            yield f"Read {self.job.source}"
-            for devices, timers in sorted(self.job.timers.items()):
-                if parts := timers.describe():
-                    yield f"Timers of {self.rows[0]['mechanism']}, {count(devices, 'worker')}: {parts}."
-        if self.job and self.count:
+            yield describe_validation(compared)
+        if self.job and self.count and (verbose or self.job.recording.pause):
             yield _describe_count(self.job.recording, self.count)
-        if self.replay:
+        if self.replay and (verbose or self.replay.is_remarkable):
             yield str(self.replay)
         yield from self._select_caveats(verbose)
         yield self._format_table(verbose)
@@ -323,11 +337,9 @@ class Prediction(ResultTable):
         if held_out := [x for x in self.validation if x not in in_table]:
             title = "Held-out runs that have no row above"
             yield tabulate(list(map(format_held_out, held_out)), title)
-        if self._cross_validates(verbose) and (others := self._list_other_runs()):
+        if verbose and (others := self._list_other_runs()):
             title = "Calibration runs, each predicted from the others"
             yield tabulate([format_run(*pair) for pair in others], title)
-        if self.next_measurement:
-            yield self.next_measurement
 
     def _cross_validates(self, verbose: bool) -> bool:
         return verbose or len(self.runs) >= MIN_CROSS_VALIDATED
@@ -343,51 +355,97 @@ class Prediction(ResultTable):
     def blocks(self, verbose: bool = False) -> Iterator[ResultBlock]:
         """Yield the leading blocks, the explanation and the inputs."""
         yield from self.leading_blocks(verbose)
-        if self.breakdowns and "bandwidth" in self.varying:
-            rate = format_quantity(self.rows[0]["bandwidth"], BANDWIDTH)
-            yield f"The time per step and the advice refer to the first bandwidth, {rate}."
-        yield from self._explanation_blocks(verbose)
+        yield from self._explanation_blocks() if verbose else self._explain_briefly()
         yield from self._input_blocks(verbose)
 
-    def _explanation_blocks(self, verbose: bool) -> Iterator[ResultBlock]:
+    def _explanation_blocks(self) -> Iterator[ResultBlock]:
+        """Yield all that is known about the width, the time of a step, the changes and the memory."""
+        if self.next_measurement:
+            yield self.next_measurement
+        if self.breakdowns and "bandwidth" in self.varying:
+            yield f"The time per step and the advice refer to the first bandwidth, {self._first_rate}."
         if self.breakdowns:
-            yield self._breakdown_table(verbose)
+            yield tabulate(tabulate_parts(self.breakdowns))
         if self.unexplained:
             yield self.unexplained
         if self.causes:
             yield tabulate_causes(self.causes)
-        changes = [c for c in self.changes if verbose or c.kind != "optimisation"]
-        setup = f"{self.focus.mechanism} with {count(self.focus.workers, 'worker')}"
-        yield from describe_changes(changes, setup)
-        if verbose:
-            yield from self.memory.splitlines()
-        elif self._memory_matters:
+        yield from describe_changes(self.changes, self._setup)
+        yield from self.memory.splitlines()
+
+    def _explain_briefly(self) -> Iterator[str]:
+        """Yield the diagnosis, the memory if it is in doubt, and one next step."""
+        at_rate = f"At {self._first_rate}: " if "bandwidth" in self.varying else ""
+        if self.causes:
+            yield f"{at_rate}{self.unexplained} {describe_causes(self.causes)}"
+        else:
+            yield from (f"{at_rate}{b}" for b in self.breakdowns if b.bottleneck != UNKNOWN)
+        focus = [row for row in self.rows if row["workers"] == self.focus.workers and row.result]
+        verdict = convert_row(focus[0]).get("memory_verdict") if focus else None
+        if verdict in ("tight", "unlikely to fit", "does not fit") or self._asks_memory:
             yield from self.memory.splitlines()[:1]
+        if step := self._choose_next_step(at_rate):
+            yield step
+
+    def _choose_next_step(self, at_rate: str) -> str:
+        """Prefer a repair, then what would make the answer firmer, and then a change of the job."""
+        changes = [c for c in self.changes if c.kind != "optimisation"]
+        if changes and changes[0].kind == "fault":
+            return at_rate + changes[0].advise(self._setup)
+        if self.next_measurement and not self._usual_remedy:
+            return self.next_measurement
+        if self.causes:
+            return f"To find the cause, begin with {self.causes[0].test}."
+        if changes and changes[0].gain >= MIN_SHOWN_GAIN:
+            return at_rate + changes[0].advise(self._setup)
+        return self._usual_remedy or self.unexplained
+
+    @property
+    def _setup(self) -> str:
+        return f"{self.focus.mechanism} with {count(self.focus.workers, 'worker')}"
+
+    @property
+    def _first_rate(self) -> str:
+        return format_quantity(self.rows[0]["bandwidth"], BANDWIDTH)
 
     def _input_blocks(
         self, verbose: bool, origins: Sequence[Origin] = get_args(Origin)
     ) -> Iterator[ResultBlock]:
+        if self.job and self.job.source:
+            yield f"Read {self.job.source}"
+        read = [describe_calibration(self.runs)] if self.runs else []
+        for devices, timers in sorted(self.job.timers.items() if self.job else ()):
+            if parts := timers.describe():
+                setup = f"{self.rows[0]['mechanism']}, {count(devices, 'worker')}"
+                read.append(f"Timers of {setup}: {parts}.")
         if verbose:
-            rows = tuple(
-                (a.name, a.describe(), a.interval, a.origin, a.note) for a in self.assumptions
-            )
-            yield Table(
-                tuple(map(Column, ("input", "value", _INTERVAL_COLUMN, "origin", "note"))), rows
-            )
-            if self.job:
-                steps = count(len(self.job.steps), "step")
-                yield f"The recording has {steps} of {format_time(self.job.step_time)} on average."
-            if self.seed is not None:
-                yield f"Seed {self.seed}."
+            yield from read
+            yield from self._list_all_inputs()
             return
-        for origin in origins:
-            entries = [a for a in self.assumptions if a.origin == origin and is_key_input(a)]
-            if entries:
-                yield f"{self._name_origin(origin)}: {', '.join(map(describe_input, entries))}."
+        read += filter(None, (self._describe_inputs(x) for x in origins if x != "assumed"))
+        if read:
+            yield " ".join(read)
         hidden = len(self.caveats) - len(self.alerts) - len(list(self._select_caveats(verbose)))
-        more = f" and {count(hidden, 'more warning')}" if hidden else ""
+        more = f", with {count(hidden, 'more warning')}" if hidden else ""
         seed = "" if self.seed is None else f" Seed {self.seed}."
-        yield f"Add --verbose to see all inputs{more}.{seed}"
+        yield f"{self._describe_inputs('assumed')} --verbose has the rest{more}.{seed}".lstrip()
+
+    def _describe_inputs(self, origin: Origin) -> str:
+        """Return a sentence with the inputs of one origin that the user has to check, if any."""
+        entries = [a for a in self.assumptions if a.origin == origin and is_key_input(a)]
+        listed = ", ".join(map(describe_input, entries))
+        return f"{self._name_origin(origin)}: {listed}." if entries else ""
+
+    def _list_all_inputs(self) -> Iterator[ResultBlock]:
+        rows = tuple((a.name, a.describe(), a.interval, a.origin, a.note) for a in self.assumptions)
+        yield Table(
+            tuple(map(Column, ("input", "value", _INTERVAL_COLUMN, "origin", "note"))), rows
+        )
+        if self.job:
+            steps = count(len(self.job.steps), "step")
+            yield f"The recording has {steps} of {format_time(self.job.step_time)} on average."
+        if self.seed is not None:
+            yield f"Seed {self.seed}."
 
     def _name_origin(self, origin: Origin) -> str:
         if origin == "measured" and self.job:
@@ -397,20 +455,6 @@ class Prediction(ResultTable):
             return f"Given by you or by the cluster {self._cluster_name}"
         names = {"fitted": "Calibrated", "logged": "Taken from the log"}
         return names.get(origin, origin.capitalize())
-
-    def _breakdown_table(self, verbose: bool) -> Table:
-        parts = dict.fromkeys(name for b in self.breakdowns for name in b.parts)
-        rows = []
-        for breakdown in self.breakdowns:
-            cells = {
-                "time per step": f"{breakdown.mechanism}, {count(breakdown.workers, 'worker')}"
-            }
-            cells |= {name: format_time(breakdown.parts.get(name, math.nan)) for name in parts}
-            if verbose:
-                cells["median step"] = format_time(breakdown.median)
-                cells["99th percentile"] = format_time(breakdown.p99)
-            rows.append(cells | {"bottleneck": breakdown.describe_bottleneck()})
-        return tabulate(rows)
 
     def to_dict(self) -> dict[str, Any]:
         """Convert to JSON-compatible data in seconds, bytes and worker steps per second."""

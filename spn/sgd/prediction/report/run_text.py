@@ -5,12 +5,13 @@ from collections.abc import Sequence
 from typing import Any
 
 from spn.core.expr.dimensions import BANDWIDTH, DATA, TIME
-from spn.core.formatting import count, format_quantity, format_time
+from spn.core.formatting import count, format_quantity, format_time, join_names
 from spn.core.immutable import immutable
 from spn.sgd.prediction.request.measured import Run
 
 # With fewer runs, the others cannot show how a job scales, so a leave-one-out error says little.
 MIN_CROSS_VALIDATED = 3
+MAX_LISTED_RUNS = 4
 
 
 @immutable()
@@ -42,18 +43,14 @@ class HeldOutRun:
         return self.run.to_dict() | {name: getattr(self, name) for name in names}
 
 
-def describe_calibration(runs: Sequence[tuple[Run, float]], cross_validates: bool) -> str:
-    """Introduce the calibration runs. Without their leave-one-out errors, say how they were read."""
+def describe_calibration(runs: Sequence[tuple[Run, float]]) -> str:
+    """Say how the calibration runs were read, unless they are too many to list."""
     text = f"The model was calibrated on {count(len(runs), 'measured run')}"
     if not any(run.params for run, _ in runs):
         text += ", assuming the settings of this prediction"
-    if not cross_validates:
-        return f"{text}: {' and '.join(_describe_run(run) for run, _ in runs)}."
-    if all(math.isnan(predicted) for _, predicted in runs):
-        return f"{text}."
-    if len(runs) == 1:
-        return f"{text}. The leave-one-out error is the error before calibration."
-    return f"{text}. The leave-one-out error shows how well each run is predicted from the others."
+    if len(runs) <= MAX_LISTED_RUNS:
+        text += f": {join_names(_describe_run(run) for run, _ in runs)}"
+    return f"{text}."
 
 
 def _describe_run(run: Run) -> str:
@@ -61,19 +58,19 @@ def _describe_run(run: Run) -> str:
     return f"{text} ({format_settings(run)})" if run.params else text
 
 
-def describe_validation(runs: Sequence[HeldOutRun]) -> tuple[str, str]:
+def describe_validation(runs: Sequence[HeldOutRun]) -> str:
     """Summarise the errors of the held-out runs, and how many the intervals contain."""
     lead = f"Compared with {count(len(runs), 'measured run')} not used for calibration"
     inside = sum(run.in_interval for run in runs)
     if len(runs) == 1:
         return (
-            f"{lead}, the error is {format_error(runs[0].error)}.",
-            f"The run lies {'inside' if inside else 'outside'} the 90 % interval.",
+            f"{lead}, the error is {format_error(runs[0].error)}. "
+            f"The run lies {'inside' if inside else 'outside'} the 90 % interval."
         )
     mean_error = sum(abs(run.error) for run in runs) / len(runs)
     return (
-        f"{lead}, the mean absolute error is {100 * mean_error:.1f} %.",
-        f"The 90 % intervals contain {inside} of the {len(runs)} runs.",
+        f"{lead}, the mean absolute error is {100 * mean_error:.1f} %. "
+        f"The 90 % intervals contain {inside} of the {len(runs)} runs."
     )
 
 

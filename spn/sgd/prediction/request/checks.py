@@ -27,7 +27,7 @@ from spn.sgd.mechanism import Mechanism, Trait, find_mechanism, list_mechanisms,
 from spn.sgd.model.compute import advise_step_time
 from spn.sgd.model.configuration import Configuration, configure
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.scenario import TrainingPlan, list_parameters
+from spn.sgd.model.scenario import TrainingPlan, list_parameters, read_values
 from spn.sgd.model.terms import TERMS
 from spn.sgd.model.variants import is_traced_bucket
 from spn.sgd.prediction.request.measured import Run
@@ -53,6 +53,26 @@ _SIZE_ADVICE = (
     "give the bytes of all gradients, as in -p size=100MB, or record backward() with "
     "record_shapes=True"
 )
+
+
+def require_same_device(inputs: Inputs, params: Params) -> None:
+    """Ask for the time of a pass if the cluster has another device than the traced job."""
+    job = inputs.job
+    cluster = inputs.cluster
+    if job is None or not cluster.device or params.keys() & {"compute", "step"}:
+        return
+    is_cpu = job.shows_passes and not job.uses_gpu and job.steps[0].operators
+    if not is_cpu and (not job.device_name or cluster.has_device(job.device_name)):
+        return
+    traced = read_values(
+        inputs.with_only({}), TrainingPlan(find_mechanism("all-reduce"), job.devices)
+    )
+    raise make_job_error(
+        f"the job was traced on {job.device_name or 'a CPU'}, so its speed on the {cluster.device} of "
+        f"{cluster.name} is unknown",
+        help="record it on that device, or give the time of a pass there as -p compute=TIME, or -p "
+        f"compute=fit with a --measured run. If both are equally fast, give -p compute={traced['compute']:.4g}s",
+    )
 
 
 def require_step_time(

@@ -366,6 +366,13 @@ def _describe_recording(job: Profile, inputs: Inputs) -> Row:
             raise make_run_error(
                 job.path, f"has other gradients than {modelled.path}, so it is another job"
             )
+    devices = {job.device_name, inputs.recorded_device}
+    if len(devices - {""}) > 1:
+        problem = f"is from {job.device_name}, but the model is of {inputs.recorded_device}"
+        help = (
+            f"if both are equally fast, replace it by --measured {job.devices}={job.step_time:.4g}s"
+        )
+        raise make_run_error(job.path, problem, help)
     workers = job.devices
     row: Row = {"workers": workers, "step_time": job.period or job.step_time}
     if job.logged_workers:  # A log shows few settings, and no mechanism.

@@ -235,6 +235,9 @@ def read_request(request: Request, sources: Sources, cluster: ClusterSource | No
     inputs = inputs.with_terms(global_batch=convert_global_batch(inputs.terms))
     if not all("accumulation" in mechanism.parameters for mechanism in mechanisms):
         inputs = forget_passes(inputs)
+    if inputs.recording.facts.get("offload", inputs.terms.offload) != inputs.terms.offload:
+        message = "offload differs from the recording, whose times and memory depend on it"
+        raise make_job_error(message, help="record the job with that setting")
     if "compute" not in request.params:
         require_logged_size(inputs.job)
         _require_recorded_batch(inputs)

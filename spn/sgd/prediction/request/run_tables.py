@@ -162,12 +162,12 @@ def _convert_columns(
     if not speeds:
         raise _make_header_error(columns, "no column for the speed")
     measurements = [read_speeds(s, units, is_alone=len(speeds) == 1) for s in speeds]
-    unused = [s for s in unused if not _add_batch(rows, s)]
+    unused = [s for s in unused if not _add_batch(rows, s) and s.texts is not units]
     for series in unused:
         _require_one_job(series, rows, measurements[0])
     for series, cells in zip(speeds, measurements, strict=True):
         _add_cells(rows, series, cells)
-    warnings += _describe_unused([s for s in unused if s.texts is not units], parameters)
+    warnings += _describe_unused(unused, parameters)
     return rows
 
 
@@ -193,13 +193,36 @@ def _require_one_job(series: Series, settings: list[Row], speeds: list[Row]) -> 
     ratios = list(_compare_labels(labels, settings, speeds))
     if max(ratios, default=1) > MAX_REPETITION_RATIO and (recurs or content is Content.TEXT):
         evidence += f", and runs with the same settings differ {max(ratios):.3g}-fold in speed"
-    elif not (is_mixed or (ratios and recurs and content is Content.TEXT)):
+    elif not (is_mixed or (content is Content.TEXT and _name_jobs(labels, settings))):
         return
     help = (
         f"keep only the valid runs of the job to predict, or delete the column {title} if all "
         "rows are such runs"
     )
     raise make_run_error(series.sheet.path, f"may have runs of several jobs: {evidence}", help)
+
+
+def _name_jobs(labels: list[str], settings: list[Row]) -> bool:
+    """Return whether labels differ in more than a running number, or the settings of their rows.
+
+    "run-1" and "run-2" do not, and neither do "bert_1gpu" and "bert_8gpus" beside 1 and 8 workers.
+    """
+    rows = [(label, row) for label, row in zip(labels, settings, strict=True) if label]
+    stems = set()
+    for label, row in rows:
+        own = {
+            f"{cell:g}" if isinstance(cell, float) else str(cell).casefold()
+            for cell in row.values()
+        }
+        parts = re.findall(r"\d+|[^\W\d_]+", label)
+        stems.add(tuple(part.removesuffix("s") for part in parts if part not in own))
+    if len(stems) == 1:
+        return False
+    if len({re.sub(r"\d+", "", label) for label, _ in rows}) > 1:
+        return True
+    # A counter has another value in each row, and few gaps, unlike the sizes of two models.
+    numbers = {int("".join(re.findall(r"\d", label))[-18:] or 0) for label, _ in rows}
+    return len(numbers) < len(rows) or max(numbers) - min(numbers) >= 2 * len(rows)
 
 
 def _compare_labels(labels: list[str], settings: list[Row], speeds: list[Row]) -> Iterator[float]:

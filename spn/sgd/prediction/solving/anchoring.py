@@ -1,5 +1,9 @@
-"""Estimates that follow the measured runs, if no inputs of the model reproduce what these lose.
+"""The corrections that keep an estimate near the measured runs.
 
+From the largest run on, the estimate is the geometric mean of the calibrated step and the *anchored*
+one, which fits nothing (see `calibration.anchor`).
+
+The calibrated step itself follows the runs if no inputs of the model reproduce what these lose.
 A slow device or a loader that a node shares is no input, so the closest fit misses such runs by far.
 The *residual* of a run is the time by which it exceeds the net. It then takes the place of the fitted
 scaling loss: it is interpolated between the runs, and stays the same beyond them. Like that loss, it
@@ -26,13 +30,30 @@ def follow_runs(basis: Basis, plan: TrainingPlan, result: Result) -> tuple[Resul
     outcome = summarise_result(basis.inputs, plan, result)
     if not basis.is_anchored:
         return result, outcome
-    seconds = _estimate_step(basis, plan, outcome)
-    speed = outcome.step_time / seconds
-    measures = {name: x.scaled(speed) for name, x in result.measures.items()}
-    efficiency = outcome.efficiency * speed
+    work = 1.0
     if basis.evidence.is_relative:  # The fit has distorted the time that the smallest run gives.
         first = basis.evidence.losses[0]
-        efficiency *= first.step_time / first.fitted.modelled
+        work = first.step_time / first.fitted.modelled
+    return _move_step(result, outcome, _estimate_step(basis, plan, outcome), work)
+
+
+def average_steps(calibrated: float, anchored: float) -> float:
+    """Return the estimate of a step that has been extrapolated in both ways."""
+    return math.sqrt(calibrated * anchored)
+
+
+def apply_anchor(result: Result, outcome: Outcome, anchored: float) -> tuple[Result, Outcome]:
+    """Return a calibrated simulation and its outcome, moved halfway to the `anchored` step."""
+    return _move_step(result, outcome, average_steps(outcome.step_time, anchored))
+
+
+def _move_step(
+    result: Result, outcome: Outcome, seconds: float, work: float = 1.0
+) -> tuple[Result, Outcome]:
+    """Give a simulation another step time, and multiply its computing time by `work`."""
+    speed = outcome.step_time / seconds
+    measures = {name: x.scaled(speed) for name, x in result.measures.items()}
+    efficiency = outcome.efficiency * speed * work
     load = min(1.0, outcome.load * speed)
     outcome = replace(outcome, step_time=seconds, efficiency=min(1.0, efficiency), load=load)
     return replace(result, measures=measures), outcome

@@ -23,9 +23,16 @@ from spn.sgd.model.compute import estimate_compute
 from spn.sgd.model.configuration import Configuration
 from spn.sgd.model.host_update import count_traced_neighbours, find_host_share
 from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.memory import may_offload
 from spn.sgd.model.variants import needs_schedule
 from spn.sgd.prediction.input_text import Assumption
-from spn.sgd.prediction.intervals import Outcome, bound_stalls, list_own_times, recording_error
+from spn.sgd.prediction.intervals import (
+    Outcome,
+    bound_stalls,
+    has_unequal_steps,
+    list_own_times,
+    recording_error,
+)
 from spn.sgd.prediction.request.read import ZERO3_CAVEAT
 from spn.traces.fitting.independence import independence
 
@@ -57,7 +64,6 @@ def find_caveats(
     for configuration, outcome in outcomes.items():
         yield from _check_mechanism(inputs, configuration, outcome)
     if job:
-        yield from _check_device(inputs, job)
         yield from _check_resized(inputs, job)
         yield from _check_pause(inputs, job)
         if "host_sharing" in assumed:
@@ -68,21 +74,6 @@ def find_caveats(
         yield from _check_stalls(job, outcome)
         if Trait.PIPELINE not in job.traits:
             yield from _check_ranks(job, outcome)
-
-
-def _check_device(inputs: Inputs, job: Profile) -> Iterator[Note]:
-    """Warn if a trace from another device is combined with a cluster, as if that changed its speed."""
-    cluster = inputs.cluster
-    recorded = inputs.recorded_device
-    is_cpu = job.shows_passes and not job.uses_gpu and job.steps[0].operators
-    is_other = recorded and cluster.device and not cluster.has_device(recorded)
-    if (is_cpu or is_other) and cluster.name and inputs.settings.compute is None:
-        origin = "has no GPU" if is_cpu else f"is from {recorded}"
-        message = (
-            f"the trace {origin}, and {cluster.name} does not change its speed of "
-            "computation: record on the cluster's device, or give -p compute=TIME -p update=TIME"
-        )
-        yield make_caveat(message, "W0802")
 
 
 def _check_peak_rate(inputs: Inputs) -> Iterator[Note]:
@@ -204,6 +195,12 @@ def _check_mechanism(
             "describe the recorded job: use a model that is built on the library"
         )
         yield make_caveat(message, "W0804")
+    if may_offload(inputs, mechanism):
+        yield make_caveat(
+            "memory is not estimated, because the optimizer runs on the host, and the trace does not "
+            "show whether the parameters are kept there too: give -p offload=true or -p offload=false",
+            "W0802",
+        )
     if job is None or configuration.follows_schedule:
         return
     # Without the user's settings, the recorded schedule may have been used.
@@ -262,10 +259,12 @@ def _check_stalls(job: Profile, outcome: Outcome) -> Iterator[Note]:
         yield make_caveat(message, "W0805", waits / max(job.step_time, outcome.step_time))
     shortest, longest = bound_stalls(job, outcome)
     effect = max(longest - outcome.step_time, outcome.step_time - shortest) / outcome.step_time
-    if effect > MIN_EFFECT:
+    if effect > MIN_EFFECT and not has_unequal_steps(job):
+        advice = "add a larger run as --measured" if job.source else "trace two ranks"
+        source = "a log" if job.source else "a recording of one worker"
         message = (
-            "a recording of one worker cannot show whether slow steps coincide on all workers, so a "
-            f"step may take {format_time(shortest)} to {format_time(longest)}: trace two ranks"
+            f"{source} cannot show whether slow steps coincide on all workers, so a "
+            f"step may take {format_time(shortest)} to {format_time(longest)}: {advice}"
         )
         yield make_caveat(message, "W0806", effect)
 
@@ -275,10 +274,13 @@ def _check_ranks(job: Profile, outcome: Outcome) -> Iterator[Note]:
     workers = outcome.synchronised
     steps = len(job.steps)
     advice = f"record {SAMPLES_PER_MEMBER * workers:,} steps"
+    if job.source:  # Each logged step is already the slowest of its workers.
+        advice = f"log {SAMPLES_PER_MEMBER * workers // max(1, job.logged_workers):,} single steps"
     if has_timed_variation(job):
         steps = len(job.recording.times)
         advice = f"let spn record time {SAMPLES_PER_MEMBER * workers // job.workers:,} steps"
-    if workers > max(job.workers, largest_supported_group(count_observed_steps(job))):
+    supported = max(job.workers, largest_supported_group(count_observed_steps(job)))
+    if workers > supported and not has_unequal_steps(job):  # Its interval gives that reason.
         message = (
             f"the wait for the slowest of {workers:,} workers is extrapolated from "
             f"{count(steps, 'step')}, which can miss rare slow steps: {advice}"

@@ -47,6 +47,7 @@ class MemoryPrediction(Prediction):
     def to_table(self) -> Table:
         """Tabulate the peaks and their verdicts."""
         rows = []
+        verdicts = [row.result.details["memory_verdict"] for row in self.rows if row.result]
         for row in self.rows:
             cells = {name: str(value) for name, value in row.coordinates.items()}
             if row.result:
@@ -54,7 +55,8 @@ class MemoryPrediction(Prediction):
                 cells["update"] = format_peak(row.measures["update_memory"])
                 if (peak := row.measures["memory"]).high < math.inf:
                     cells["range of the peak"] = format_range(peak)
-                cells["verdict"] = row.result.details["memory_verdict"]
+                if any(verdict != "unknown" for verdict in verdicts):
+                    cells["verdict"] = row.result.details["memory_verdict"]
                 if other := row.measures.get("recomputed_memory"):
                     verdict = row.result.details["recomputed_verdict"]
                     cells["with recomputation"] = f"{format_peak(other)}, {verdict}"

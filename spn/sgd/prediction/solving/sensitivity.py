@@ -229,20 +229,20 @@ def describe_range(calibrated: CalibratedInputs, prior: Prior) -> str:
     return " to ".join(format_quantity(x, dimension, 2) for x in calibrated.ranges[prior.name])
 
 
-def suggest_measurement(
+def choose_measurement(
     calibrated: CalibratedInputs, effects: Mapping[TrainingPlan, Effects], runs: Sequence[Run]
-) -> str:
-    """Name the input that widens an interval most, and the smallest run that would show it."""
+) -> tuple[Prior, str] | None:
+    """Return the input that widens an interval most, and the smallest run that would show it."""
     causes = {plan: prior for plan in effects if (prior := find_dominant(effects[plan]))}
     if not causes:
-        return ""
+        return None
     plan = max(causes, key=lambda plan: effects[plan][causes[plan]].sum())
     prior = causes[plan]
     inputs = calibrated.inputs
     if prior.name in inputs.derived:  # No size is named, since the model may not fit on one device.
         run = "a run within one node" if runs else "any run"
         advice = f"time {run} and add --measured {quote(f'{plan.mechanism}:WORKERS=TIME')}"
-        return _format_suggestion(calibrated, prior, advice)
+        return prior, advice
     has_server = Trait.SERVER in plan.mechanism.traits
     if prior.name in calibrated.fitted or prior.name == QUEUE or has_server:
         # Small runs have not settled the input, or would not load the server. So the run has to be
@@ -267,16 +267,17 @@ def suggest_measurement(
         run += f" ({count(math.ceil(workers / inputs.per_node), 'node')})"
     timed = {(r.plan.mechanism, r.workers) for r in runs if r.is_comparable}
     if (plan.mechanism, workers) in timed:
-        return ""
+        return None
     advice = f"time {run} and add --measured {quote(f'{plan.mechanism}:{workers}=TIME')}"
     if prior.tested_workers:
         advice += ", or give the server's time for a gradient as -p update=TIME"
     elif prior.name.endswith("bandwidth"):
         advice += f", or add the output of {'iperf3' if has_server else 'nccl-tests'}"
-    return _format_suggestion(calibrated, prior, advice)
+    return prior, advice
 
 
-def _format_suggestion(calibrated: CalibratedInputs, prior: Prior, advice: str) -> str:
+def describe_measurement(calibrated: CalibratedInputs, prior: Prior, advice: str) -> str:
+    """Say why an input widens the interval, and how to measure it."""
     cause = describe_cause(calibrated, prior)
     if prior.name == QUEUE:  # Runs of one job fall into different patterns, too.
         return (

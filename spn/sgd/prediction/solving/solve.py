@@ -1,7 +1,7 @@
 """Stage 4 of a prediction: simulate the plans, and give each a 90 % prediction interval.
 
 The net of a plan yields the steps per second of all workers. The interval combines independent
-relative errors in quadrature, separately for its two sides; see :func:`_find_interval` and
+relative errors in quadrature, separately for its two sides; see `width` and
 docs/theory/prediction.md. The throughput is then converted to samples, tokens, time and cost.
 
 A time limit or Ctrl-C must not lose the plans that have finished. Only the simulations are
@@ -14,8 +14,6 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
-import numpy as np
-
 from spn.core import budget
 from spn.core.errors import ModelError, make_error
 from spn.core.expr.dimensions import BANDWIDTH
@@ -25,7 +23,6 @@ from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, Row
 from spn.experiments.runner import Context
 from spn.sgd.caveat import make_caveat
-from spn.sgd.job.profile import Profile
 from spn.sgd.mechanism import Trait
 from spn.sgd.model.configuration import LINK_LOADS
 from spn.sgd.model.inputs import Inputs
@@ -41,24 +38,20 @@ from spn.sgd.model.scenario import (
 from spn.sgd.model.settings import Values
 from spn.sgd.model.terms import measure_length, solve_failures
 from spn.sgd.prediction import intervals
+from spn.sgd.prediction.calibration.anchor import extrapolate_runs
 from spn.sgd.prediction.calibration.basis import Basis
 from spn.sgd.prediction.calibration.bottleneck_fits import MIN_LOAD
+from spn.sgd.prediction.calibration.losses import TOLERANCE
 from spn.sgd.prediction.calibration.replay import configure_traced
 from spn.sgd.prediction.report.result import Prediction, describe_run, find_rate
 from spn.sgd.prediction.solving import verdicts
-from spn.sgd.prediction.solving.anchoring import find_misfit, follow_runs, weigh_inputs
+from spn.sgd.prediction.solving.anchoring import apply_anchor, follow_runs, weigh_inputs
 from spn.sgd.prediction.solving.assumptions import list_assumptions, mark_undetermined
 from spn.sgd.prediction.solving.caveats import find_caveats
-from spn.sgd.prediction.solving.extrapolation import Bounds, bound_plans, explain_bounds
-from spn.sgd.prediction.solving.sensitivity import (
-    WIDE_RATIO,
-    Effects,
-    describe_cause,
-    estimate_drift,
-    measure_effects,
-    suggest_measurement,
-)
+from spn.sgd.prediction.solving.extrapolation import MARGIN, Bounds, bound_plans
+from spn.sgd.prediction.solving.sensitivity import Effects, measure_effects
 from spn.sgd.prediction.solving.violations import check_plans
+from spn.sgd.prediction.solving.width import explain_width, find_interval
 
 # The share of the remaining time for the plans themselves. It is a judgement, which leaves some time
 # to report on those that finish.
@@ -93,9 +86,11 @@ def predict_plans(
         summaries = {p: intervals.summarise_result(inputs, p, x) for p, x in results.items()}
     effects: dict[TrainingPlan, Effects] = {}
     bounds: Bounds = {}
+    anchored: dict[TrainingPlan, float] = {}
     if table.complete:
         # A nested limit turns the deadline into an error.
         with suppress(budget.TimeLimitError), budget.limit(None):
+            anchored = extrapolate_runs(basis.anchor, calibrated, results, context)
             bounds = bound_plans(basis, summaries, context)
             effects = _find_effects(basis, summaries, context)
     if not effects:
@@ -106,7 +101,7 @@ def predict_plans(
     with budget.suspended():
         for plan, result in results.items():
             predicted = add_interval(
-                basis, plan, result, effects.get(plan, {}), bounds.get(plan, ())
+                basis, plan, result, anchored.get(plan), effects.get(plan, {}), bounds.get(plan, ())
             )
             rows[plan] = replace(rows[plan], result=predicted)
         largest = list({plan.mechanism: plan for plan in results}.values())
@@ -116,6 +111,7 @@ def predict_plans(
         caveats = find_caveats(inputs, assumptions, outcomes)
         warnings += [_warn_unsettled(p) for p in largest if _is_unsettled(results[p], summaries[p])]
         memory = estimate_memory(inputs, focus.mechanism, parameter_values(results[focus]))
+        width = explain_width(basis, rows, results, effects, bounds)
         prediction = Prediction(
             rows=tuple(rows.values()),
             measure="steps",
@@ -134,12 +130,12 @@ def predict_plans(
             replayed=configure_traced(inputs, inputs.job) if inputs.job else None,
             assumptions=assumptions,
             runs=basis.posterior.runs,
-            next_measurement=explain_bounds(basis, rows, effects, bounds)
-            or suggest_measurement(calibrated, effects, basis.runs)
-            or _explain_width(basis, rows, results, effects),
+            next_measurement=width.text,
+            _usual_remedy=width.usual_remedy,
             _shows_compute=basis.evidence.shows_compute,
             _cluster_name=inputs.cluster.name,
             _memory_matters=verdicts.is_memory_relevant(inputs, rows.values()),
+            _asks_memory=verdicts.asks_memory(inputs),
         )
     notes = *basis.warnings, *_check_memory(inputs, rows), *warnings
     return prediction.with_notes(*notes, *caveats, *violations), results
@@ -173,13 +169,27 @@ def _match_rows(plans: Sequence[TrainingPlan], table: ResultTable) -> dict[Train
 
 
 def add_interval(
-    basis: Basis, plan: TrainingPlan, result: Result, effects: Effects, bounds: Sequence[float] = ()
+    basis: Basis,
+    plan: TrainingPlan,
+    result: Result,
+    anchored: float | None,
+    effects: Effects,
+    bounds: Sequence[float] = (),
 ) -> Result:
-    """Return a result in the user's terms, with intervals that contain the step times `bounds`."""
+    """Return a result in the user's terms, with intervals that contain the step times `bounds`.
+
+    `anchored` is the step that the largest run gives without the fit, if the plan is beyond it.
+    """
     inputs = basis.inputs
     result, outcome = follow_runs(basis, plan, result)
+    ends = [*find_interval(basis, plan, result.measures["steps"], outcome, effects), *bounds]
+    if anchored:
+        steps = {"calibrated_step": outcome.step_time, "anchored_step": anchored}
+        result, outcome = apply_anchor(
+            replace(result, details={**result.details, **steps}), outcome, anchored
+        )
+        ends += anchored / MARGIN, anchored * MARGIN
     simulated = result.measures["steps"]
-    ends = *_find_interval(basis, plan, simulated, outcome, effects), *bounds
     shortest = min(ends)
     longest = max(ends)
     applied_share = simulated.value / get_pace(result)
@@ -212,90 +222,6 @@ def add_interval(
     return verdicts.add_memory(
         replace(result, measures=measures, notes=notes), memory, basis.capacity
     )
-
-
-def _find_interval(
-    basis: Basis,
-    plan: TrainingPlan,
-    simulated: Estimate,
-    outcome: intervals.Outcome,
-    effects: Effects,
-) -> tuple[float, float]:
-    """Return the shortest and the longest plausible time of a step, in seconds.
-
-    Three errors apply to both sides: the *misfit* of the model to the replay or the runs, the
-    *drift* of the inputs beyond the largest observed job, and the *noise* of the simulation. The
-    first two are standard deviations, which Z converts to half-widths. `effects` has an error for
-    each side and each uncertain input.
-    """
-    common = math.hypot(*_list_common_errors(basis, plan, simulated, outcome))
-    errors = np.linalg.norm([np.full(2, common), *effects.values()], axis=0)
-    return intervals.bound_step_time(_find_limiting_recording(basis, plan), outcome, errors)
-
-
-def _list_common_errors(
-    basis: Basis, plan: TrainingPlan, simulated: Estimate, outcome: intervals.Outcome
-) -> tuple[float, float, float]:
-    """Return the relative half-widths that result from misfit, drift and noise."""
-    inputs = basis.inputs
-    misfit = max(find_misfit(basis, plan), basis.replay.misfit if basis.replay else 0.0)
-    largest_run = max((run.workers for run in basis.runs), default=0)
-    observed = max(largest_run, inputs.job.layout.devices if inputs.job else 1)
-    drift = estimate_drift(basis.calibrated, plan, outcome, observed)
-    noise = (simulated.half_width or 0.0) / simulated.value
-    return intervals.Z * misfit, intervals.Z * drift, noise
-
-
-def _find_limiting_recording(basis: Basis, plan: TrainingPlan) -> Profile | None:
-    """Return the recording, unless a run at least as large as the plan makes up for its limits."""
-    if any(run.workers >= plan.workers for run in basis.runs):
-        return None
-    return basis.inputs.job
-
-
-def _explain_width(
-    basis: Basis,
-    rows: Mapping[TrainingPlan, Row],
-    results: Results,
-    effects: Mapping[TrainingPlan, Effects],
-) -> str:
-    """Name the largest source of error in the widest interval, or return "" if none is wide."""
-    rates = {plan: rows[plan].measures["steps"] for plan in results}
-    plan = min(rates, key=lambda plan: rates[plan].low / rates[plan].high)
-    is_run = any(run.workers == plan.workers for run in basis.runs)
-    if not rates[plan].high > WIDE_RATIO * rates[plan].low or (is_run and basis.evidence.worst):
-        return ""
-    _, outcome = follow_runs(basis, plan, results[plan])
-    simulated = results[plan].measures["steps"]
-    misfit, drift, noise = _list_common_errors(basis, plan, simulated, outcome)
-    add_run = "To narrow it, time a run near that size and add it with --measured"
-    real_run = "Only a real run of that size gives a firmer number"
-    if is_run:
-        real_run = "Where you have measured a run, rely on that instead"
-        add_run = "To narrow it, add runs of other sizes with --measured"
-    model_limit = "much of a step is communication or waiting, which the model only approximates"
-    if outcome.is_contended:
-        model_limit = "transfers collide on the server's link in patterns that are hard to predict"
-    # Each source has its half-width, its cause and a remedy.
-    sources = [
-        (misfit, "the model does not match what was measured", "Check the mechanism and inputs"),
-        (drift, "it is extrapolated from smaller jobs", add_run),
-        (noise, "the simulation was short", "To narrow it, add --precision 1%"),
-        (intervals.Z * intervals.estimate_run_error(outcome), model_limit, real_run),
-    ]
-    for prior, effect in effects.get(plan, {}).items():
-        sources.append((effect.mean(), describe_cause(basis.calibrated, prior), add_run))
-    if job := _find_limiting_recording(basis, plan):
-        cause = "few steps were recorded, given how much they vary"
-        error = intervals.recording_error(job, outcome)
-        sources.append((error, cause, "To narrow it, record more steps"))
-        shortest, longest = intervals.bound_stalls(job, outcome)
-        cause = "the recording does not show whether all workers are slow in the same steps"
-        sources.append((math.log(longest / shortest) / 2, cause, "To narrow it, trace two ranks"))
-        cause = "the device often waits for its host, which may catch up during communication"
-        sources.append((intervals.hidden_host_time(job, outcome) / 2, cause, add_run))
-    _, cause, remedy = max(sources)
-    return f"The interval of {plan.label} is wide mainly because {cause}. {remedy}."
 
 
 def _measure_run(
@@ -350,9 +276,11 @@ def add_bandwidths(
         rows += [replace(r, coordinates={**r.coordinates, "bandwidth": rate}) for r in part.rows]
         summary.append(f"At {format_quantity(rate, BANDWIDTH)}, {part.summary[0]}")
         if part.next_measurement and not first.next_measurement:
-            reason = f"At {format_quantity(rate, BANDWIDTH)}: {part.next_measurement}"
-            advice = "For a run on that network, put its rate first in --bandwidth."
-            first = replace(first, next_measurement=f"{reason} {advice}")
+            advice = " For a run on that network, put its rate first in --bandwidth."
+            part = part.extend_advice(f"At {format_quantity(rate, BANDWIDTH)}: ", advice)
+            first = replace(
+                first, next_measurement=part.next_measurement, _usual_remedy=part._usual_remedy
+            )
         if part.interrupted:
             first = replace(first, complete=False, interrupted=True)
             break
@@ -401,6 +329,13 @@ def _summarise(plan: TrainingPlan, row: Row, inputs: Inputs) -> str:
     steps = row.measures["steps"]
     name, _ = find_rate(row.measures)
     summary = f"{plan.label}: {_describe_speed(row.measures)}."
+    details = row.result.details if row.result else {}
+    fitted, anchored = (details.get(f"{name}_step", 1.0) for name in ("calibrated", "anchored"))
+    if max(fitted, anchored) > (1 + TOLERANCE) * min(fitted, anchored):
+        summary += (
+            f" The fitted inputs give {format_time(fitted)} per step; the largest run and the "
+            f"nominal links give {format_time(anchored)}."
+        )
     memory = row.measures.get("memory")
     if memory is not None and memory.value > inputs.capacity:
         return f"{summary} It {_describe_excess(memory, inputs)}."

@@ -62,13 +62,16 @@ def format_range(peak: Estimate | Memory) -> str:
     return f"{low} to {high}"
 
 
+def asks_memory(inputs: Inputs) -> bool:
+    """Return whether the user has given an input that serves the estimate of memory."""
+    given = inputs.given_terms
+    return bool(given.shape) or any(name.endswith("memory") for name in given.to_dict())
+
+
 def is_memory_relevant(inputs: Inputs, rows: Iterable[Row]) -> bool:
     """Return whether the user asked about memory, or the job may come close to filling a device."""
-    given = inputs.given_terms
-    if given.shape or any(name.endswith("memory") for name in given.to_dict()):
-        return True
     peaks = [row.measures["memory"].value for row in rows if "memory" in row.measures]
-    return max(peaks, default=0) > min(NOTABLE_MEMORY, inputs.capacity / 2)
+    return asks_memory(inputs) or max(peaks, default=0) > min(NOTABLE_MEMORY, inputs.capacity / 2)
 
 
 def describe_memory(inputs: Inputs, plan: TrainingPlan, memory: Memory, capacity: float) -> str:
