@@ -152,6 +152,11 @@ def describe_hardware(torch: Any, device: Any) -> dict[str, Any]:
         properties = torch.cuda.get_device_properties(device)
         facts["device_name"] = properties.name
         facts["capacity_bytes"] = properties.total_memory
+        with suppress(AttributeError):  # before PyTorch 2.9
+            # The clock is in kHz, and each cycle has two transfers.
+            facts["memory_bandwidth"] = (
+                250 * properties.memory_clock_rate * properties.memory_bus_width
+            )
         facts["machine_devices"] = torch.cuda.device_count()
         with suppress(OSError):
             facts["machine_devices"] = max(facts["machine_devices"], len(os.listdir(DRIVER_GPUS)))

@@ -8,6 +8,8 @@ example, a mean of 0.2 and a standard deviation of 1.9 give a median share of 55
 interval from 5 to 97 %. docs/theory/prediction.md lists these intervals under "Uncertain inputs".
 """
 
+from typing import NamedTuple
+
 # Two runs of one job differ by this much, as with and without the profiler.
 RUN_ERROR = 0.025
 
@@ -110,3 +112,27 @@ SHORT_LAYER = 5e-3  # seconds in a pass
 # The traces of DeepSpeed and of Megatron-LM in li-plus/playground (docs/validation.md) have 76 and 77
 # launches for each such pass, at median intervals of 54 and 93 us. This is the larger product.
 LAYER_LAUNCH = 77 * 93e-6
+
+
+class WrapperCost(NamedTuple):
+    """The work that DDP or FSDP adds to a step or, if it `is_per_pass`, to each pass.
+
+    The host's work is counted in launches of the job's own kernels: for each trained tensor and each
+    unit during the passes, and for each tensor in the update. The device copies all gradients and
+    all parameters so many times.
+    """
+
+    tensor: float
+    unit: float
+    updated_tensor: float
+    gradient_copies: int
+    weight_copies: int
+    is_per_pass: bool
+
+
+# The launches are from tests/validation/wrapper_job.py. DDP copies each gradient into its bucket and
+# back. FSDP copies the gradients once, and the gathered parameters in both directions of a pass.
+DDP_COST = WrapperCost(2, 0, 0, gradient_copies=2, weight_copies=0, is_per_pass=False)
+FSDP_COST = WrapperCost(3, 100, 1, gradient_copies=1, weight_copies=2, is_per_pass=True)
+PROFILER_SLOWDOWN = 2.0  # of a host that launches kernels, from the same script
+MEMORY_BANDWIDTH = 2e12  # bytes/s, unless recorded; that of an A100 with 80 GB

@@ -28,10 +28,10 @@ def skip_reduction(_, bucket):
 
 
 def time_step(blocks, layers, wrapper="", fused=True):
-    """Return the median seconds of the passes, and of the update."""
+    """Return the least seconds of the passes, and of the update."""
     model = nn.Sequential()
     for _ in range(blocks):
-        pairs = [(nn.Linear(64, 64), nn.GELU()) for _ in range(layers)]
+        pairs = [(nn.Linear(16, 16), nn.GELU()) for _ in range(layers)]
         model.append(nn.Sequential(*(module for pair in pairs for module in pair)).to(DEVICE))
     if wrapper == "ddp":
         model = nn.parallel.DistributedDataParallel(model)
@@ -40,7 +40,7 @@ def time_step(blocks, layers, wrapper="", fused=True):
         for unit in [*model, model]:
             fully_shard(unit)
     optimizer = torch.optim.AdamW(model.parameters(), fused=fused, foreach=not fused)
-    batch = torch.randn(8, 64, device=DEVICE)
+    batch = torch.randn(8, 16, device=DEVICE)
     times = []
     for _ in range(10):
         start = time.perf_counter()
@@ -49,14 +49,14 @@ def time_step(blocks, layers, wrapper="", fused=True):
         optimizer.step()
         optimizer.zero_grad()
         times.append((middle - start, time.perf_counter() - middle))
-    return np.median(times[3:], axis=0)
+    return np.min(times[3:], axis=0)
 
 
 torch.set_num_threads(1)
 torch.distributed.init_process_group("fake", rank=0, world_size=8, store=FakeStore())
 cases = list(product(("", "ddp", "fsdp"), (True, False)))
 rounds = [[[time_step(*shape, *case) for shape in SHAPES] for case in cases] for _ in range(ROUNDS)]
-times = dict(zip(cases, np.median(rounds, axis=0), strict=True))
+times = dict(zip(cases, np.min(rounds, axis=0), strict=True))
 launch = times["", True][:, 0].sum() / (LAUNCHES_PER_LAYER * np.prod(SHAPES, axis=1).sum())
 print(f"a launch takes {1e6 * launch:.1f} us on {DEVICE}")
 counts = [(2 * blocks * layers, blocks) for blocks, layers in SHAPES]

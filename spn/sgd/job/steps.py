@@ -23,11 +23,12 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import field, replace
 from itertools import groupby
+from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import ArrayLike
 
-from spn.core.arrays import Floats, Ints
+from spn.core.arrays import Flags, Floats, Ints
 from spn.core.immutable import immutable
 from spn.traces.records import Collective, Trace
 
@@ -66,6 +67,19 @@ class Transfer:
     def local_time(self) -> float:
         """The local time at which the worker needs a received message, or issues any other."""
         return self.finished if self.pattern is Collective.RECV else self.issued
+
+
+class Launches(NamedTuple):
+    """The kernels of a step and the host's waits for the device, in the host's order.
+
+    ``host`` has the seconds for which the host works before each, under the profiler, and ``device``
+    those for which each occupies the device. ``updates`` marks the ones of the optimizer.
+    """
+
+    host: Floats
+    device: Floats
+    waits: Flags
+    updates: Flags
 
 
 @immutable(kw_only=True, eq=False)
@@ -123,6 +137,8 @@ class MeasuredStep:
     pauses : ndarray, shape (pauses, 2)
         Intervals on the local clock in which no operation ran, if the step shows neither where its
         gradients are applied nor where they are sent. The worker may have waited for a server.
+    launches : Launches or None
+        The kernels of a step on a GPU that exchanges nothing, and has neither DDP nor FSDP.
     """
 
     worker: int = 0
@@ -153,6 +169,7 @@ class MeasuredStep:
     transfers: tuple[Transfer, ...] = ()
     blocked: tuple[tuple[float, float], ...] = ()
     pauses: Floats = field(default_factory=lambda: np.zeros((0, 2)))
+    launches: Launches | None = None
 
     @property
     def label(self) -> int:

@@ -78,6 +78,7 @@ from spn.sgd.model.variants import (
     is_traced_bucket,
     limit_layers,
 )
+from spn.sgd.model.wrapper import describe_wrapper
 
 Tables = dict[str, Table]  # by the name of the exported file
 
@@ -407,6 +408,8 @@ def _describe_job(
     else:
         traced = _describe_chain(inputs, job, model, size, workers, editable)
     step = _describe_step(inputs, model, traced, update_share)
+    if not is_variant and workers > 1:
+        step |= describe_wrapper(inputs, job, mechanism, update_share)
     return replace(traced, values=values | traced.values | step)
 
 

@@ -105,7 +105,10 @@ class Candidate:
         inputs = self.basis.inputs
         passes = values["accumulation"]
         loss = values["scaling_loss"] * inputs.count_doublings(self.plan.workers)
-        work = passes * values["compute"] * (1 + loss)
+        compute = values["compute"]
+        if inputs.job and inputs.job.uses_gpu:  # The host may close its gaps during the transfers.
+            compute = max(0.0, compute - inputs.job.average(lambda s: s.idle) / inputs.job.passes)
+        work = passes * compute * (1 + loss)
         if inputs.job is None and "step" not in inputs.params:
             # The slowest of n workers is expected beyond the quantile n / (n + 1). Accumulated passes
             # average out, unless each of them waits for sharded parameters.
@@ -129,7 +132,7 @@ class Candidate:
             exposed = (exposed + transfer) / 2
         if Trait.PIPELINE not in self.traits:
             # Either the device or the link is the limit. The link is idle until the last pass.
-            return max(work + exposed, (passes - 1) * values["compute"] + transfer) + update
+            return max(work + exposed, (passes - 1) * compute + transfer) + update
         # The bubble is the idle time while the pipeline fills and drains.
         bubble = (stages - 1) * values["compute"] * passes / values["microbatches"]
         if mechanism.own_names & {"chunks", "deferred"}:  # Interleaved and zero-bubble shorten it.

@@ -89,6 +89,8 @@ def is_key_input(entry: Assumption) -> bool:
         return entry.name not in _TECHNICAL_INPUTS
     if entry.origin == "measured":
         return entry.name not in _RECORDED_DETAILS and entry.value != 0
+    if entry.origin == "estimated":
+        return entry.name not in ("wrapping", "launching")  # The parts of a step show them.
     is_from_cluster = entry.origin == "given" and entry.note  # and so not typed by the user
     return entry.is_determined and not (is_from_cluster and entry.name.endswith("delay"))
 

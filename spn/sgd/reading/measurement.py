@@ -34,6 +34,7 @@ from spn.sgd.job.steps import (
     merge_gradients,
     repeat_pass,
 )
+from spn.sgd.reading.launches import LaunchReader, open_launches
 from spn.sgd.reading.phases import (
     Landmarks,
     Window,
@@ -76,6 +77,7 @@ class _Activity(NamedTuple):
     kernels: Intervals  # when the device computed
     loader_waits: Intervals
     explained: Intervals | None  # see _find_explained_time
+    launches: LaunchReader | None
 
 
 class _LocalClock(NamedTuple):
@@ -193,7 +195,11 @@ def _analyse_worker(timeline: Timeline) -> _Activity:
         explained = _find_explained_time(timeline, work)
     is_transfer = np.isin(timeline.trace.kind, (Kind.MEMORY, Kind.COMMUNICATION))
     kernels = timeline.union(timeline.device & ~is_transfer)
-    return _Activity(timeline, work, landmarks, communication, kernels, loader_waits, explained)
+    loading = timeline.union(timeline.host & timeline.trace.matching(_PREFETCH))
+    launches = None if len(transfers) else open_launches(timeline, work, loading)
+    return _Activity(
+        timeline, work, landmarks, communication, kernels, loader_waits, explained, launches
+    )
 
 
 def _find_loader_waits(timeline: Timeline, work: Computation, blocked: Intervals) -> Intervals:
@@ -235,7 +241,7 @@ def _find_explained_time(timeline: Timeline, work: Computation) -> Intervals:
 
 def _measure_step(activity: _Activity, window: Window, origin: int) -> MeasuredStep:
     """Measure the step whose work was launched in a window. The trace starts at `origin`."""
-    timeline, work, landmarks, communication, _, loader_waits, explained = activity
+    timeline, work, landmarks, communication, _, loader_waits, explained, launches = activity
     number, begin, end, marks = window
     zero, stop = work.to_device_time(np.array([begin, end]))
     clock = _LocalClock(zero, stop, clip(communication.blocked, zero, stop))
@@ -248,9 +254,8 @@ def _measure_step(activity: _Activity, window: Window, origin: int) -> MeasuredS
     )
     first_gradient = timeline.start[gradients].min(initial=end)
     last_gradient = timeline.end[gradients[-1]].max(initial=begin)
-    optimizer = _locate_update(
-        activity, timeline.select(landmarks.updates, last_gradient, end), stop
-    )
+    updates = timeline.select(landmarks.updates, last_gradient, end)
+    optimizer = _locate_update(activity, updates, stop)
 
     busy = clip(work.busy, zero, stop)
     main_stream_time = timeline.union(timeline.select(work.main_stream, begin, end)).length() * NS
@@ -285,6 +290,7 @@ def _measure_step(activity: _Activity, window: Window, origin: int) -> MeasuredS
         transfers=tuple(_measure_transfers(activity, transfers, clock)),
         blocked=tuple(map(tuple, blocked[blocked[:, 0] < blocked[:, 1]].tolist())),
         pauses=_find_pauses(explained, clock),
+        launches=launches.read(begin, end, updates) if launches and len(sizes) else None,
     )
 
     # Of a long accumulation, spn record profiles two backward passes and marks how many it skipped.

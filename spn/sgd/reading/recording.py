@@ -68,6 +68,7 @@ _COUNTS = (
     "dataset_size",
     "local_world_size",
     "machine_devices",
+    "memory_bandwidth",
     "process_devices",
     "process_replicas",
     "steps_before_profile",

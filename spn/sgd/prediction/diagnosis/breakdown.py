@@ -48,6 +48,7 @@ from spn.sgd.prediction.intervals import list_own_times, summarise_result
 from spn.sgd.prediction.report.findings import UNKNOWN, Breakdown
 from spn.simulation.timeline import record_activities, step_transitions
 
+HOST = "host and input"  # the part of a step that includes the work of DDP or FSDP
 # A network whose transfers take practically no time.
 INSTANT = {
     "bandwidth": 1e18,
@@ -185,6 +186,10 @@ def _split_step(
         return time_step(work)
 
     parts = _split_local_time(inputs.job, local)
+    wrapped = local + values.get("wrapping", 0) * values.get("accumulation", 1)
+    if (added := min(max(wrapped, values.get("launching", 0)), step_time) - local) > 0:
+        parts[HOST] = parts.get(HOST, 0.0) + added
+        local += added
     if lost := min(_find_lost_time(inputs, plan, result), step_time - local):
         parts["scaling loss"] = lost
         step_time -= lost
@@ -223,7 +228,7 @@ def _split_local_time(job: Profile | None, local: float) -> dict[str, float]:
         waits = list_loader_waits(job, job.steps).sum()  # The net models the loader separately.
         idle = (sum(s.idle for s in job.steps) - waits) / (sum(s.local for s in job.steps) - waits)
         if idle > 1e-6:  # more than rounding
-            return {"compute": local * (1 - idle), "host and input": local * idle}
+            return {"compute": local * (1 - idle), HOST: local * idle}
     return {"compute": local}
 
 

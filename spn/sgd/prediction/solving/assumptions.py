@@ -47,6 +47,10 @@ _LISTED = (
     "microbatches", "activation", "algorithm", "sharing", "order", "overlap", "backups", "needed",
     "neighbours", "chunks", "deferred", "lifetime", "saving", "downtime", "restoring", "interval",
 )  # fmt: skip
+_WRAPPER = {
+    "wrapping": "what DDP or FSDP adds to a pass, less any gaps that launching replaces",
+    "launching": "the host's time for a step, during which the device can wait for the network",
+}
 MIN_HOST_GAPS = 5 * NEGLIGIBLE  # share of a step that is worth listing; a judgement
 VAGUE_RATIO = 2  # between the ends of a fitted value that is not worth listing; a judgement
 _DIMENSIONS = {"time": TIME, "bytes": DATA}
@@ -263,6 +267,7 @@ def _find_traced_origins(job: Profile, configuration: Configuration) -> Origins:
     detected = {*job.settings, *configuration.values}
     origins: Origins = dict.fromkeys(detected, ("measured", ""))
     origins["compute"] = "measured", "per pass, with host gaps"
+    origins |= {name: ("estimated", note) for name, note in _WRAPPER.items() if name in detected}
     if job.size is None and "bucket" in job.settings:
         origins["bucket"] = "estimated", "from the given size"
     if job.logged_workers and not job.link:
@@ -446,7 +451,7 @@ def _structural_assumptions(
         )
     idle = float(np.mean([step.idle for step in job.steps] - list_loader_waits(job, job.steps)))
     if idle > MIN_HOST_GAPS * job.step_time:
-        note = "counted in compute; not overlapped with added waiting"
+        note = "counted in compute"
         yield Assumption("host gaps", idle, format_time(idle), "measured", note)
     yield from _describe_layers(inputs, job, configuration)
 

@@ -1,0 +1,132 @@
+"""What DDP and FSDP add to the step of a job that was recorded without them.
+
+A host launches kernels, and its device runs them in order. A kernel starts when it has been launched
+and its predecessor has ended, so either side can limit a part of the step. The host gets ahead of the
+device until it *synchronises*, as ``loss.item()`` does.
+
+A *wrapper*, which is DDP or FSDP, gives the host more to do for each tensor, and the device copies
+the parameters and gradients. That costs little while the host is ahead, and all of its time where
+the device already waits. `wrap_job` therefore repeats the recorded launches with the added work.
+"""
+
+from functools import lru_cache
+from typing import NamedTuple
+
+import numpy as np
+lazy from scipy.optimize import brentq
+
+from spn.sgd import empirical
+from spn.sgd.empirical import WrapperCost
+from spn.sgd.job.profile import Profile
+from spn.sgd.job.steps import Launches
+from spn.sgd.job.variation import find_loader
+
+# Within this share of a step, the usual overhead of the profiler counts as confirmed. A busy device
+# hides the host, so matching the step exactly would turn noise into any speed of the host.
+STEP_TOLERANCE = 0.05
+MIN_HOST_FACTOR = 0.1  # a judgement: even with stacks, a profiler slows the host less than tenfold
+TYPICAL_GAPS = 0.95  # the share of launches that no other work of the script precedes; a judgement
+
+
+class Wrapped(NamedTuple):
+    """The seconds of a recorded step, alone and with a wrapper.
+
+    Attributes
+    ----------
+    gaps : float
+        The time for which the device waits for a host that never synchronises. Such a host works
+        on while the device waits for the network, so these gaps are no part of a pass.
+    added : float
+        The time that the wrapper adds to the passes.
+    host, added_host : float
+        The time that such a host needs, alone and for the wrapper; 0 if the host synchronises.
+    """
+
+    gaps: float = 0.0
+    added: float = 0.0
+    host: float = 0.0
+    added_host: float = 0.0
+
+
+def time_step(launches: Launches) -> float:
+    """Return the seconds of a step that repeats, if its host waits for the device at some point."""
+    first = int(launches.waits.argmax()) + 1
+    host, device, waits = (
+        np.roll(x, -first) for x in (launches.host, launches.device, launches.waits)
+    )
+    launched = np.cumsum(host)
+    busy = np.cumsum(device)
+    # After a wait, both start together. The last kernel then ends after the longest path that changes
+    # from the host to the device at some launch.
+    starts = np.append(0, np.flatnonzero(waits)[:-1] + 1)
+    lead = np.maximum.reduceat(launched - (busy - device), starts)
+    ends = np.flatnonzero(waits)
+    return float((lead + busy[ends] - np.append(0.0, launched[ends[:-1]])).sum())
+
+
+def _measure(launches: Launches) -> tuple[float, float]:
+    """Return the seconds for which a step occupies the device, and a host that never waits for it."""
+    if launches.waits.any():
+        return time_step(launches), 0.0
+    return float(launches.device.sum()), float(launches.host.sum())
+
+
+def _average(steps: list[Launches]) -> tuple[float, float]:
+    device, host = np.mean(list(map(_measure, steps)), axis=0).tolist()
+    return device, host
+
+
+@lru_cache(maxsize=2)
+def _remove_profiler(job: Profile) -> list[Launches]:
+    """Return the launches of each step as they are without the profiler, or none if unknown."""
+    steps = [step.launches for step in job.steps if step.launches]
+    if not steps or job.devices > 1 or find_loader(job) or "zero_stage" in job.recording.facts:
+        return []
+    seconds = job.average(lambda step: step.local)
+
+    def scale(host: float, device: float = 1.0) -> list[Launches]:
+        return [x._replace(host=host * x.host, device=device * x.device) for x in steps]
+
+    def compare(factor: float) -> float:
+        return max(_average(scale(factor))) / seconds - 1
+
+    factor = 1 / empirical.PROFILER_SLOWDOWN
+    if abs(error := compare(factor)) > STEP_TOLERANCE:
+        limit = MIN_HOST_FACTOR if error > 0 else 1.0
+        if compare(limit) * error < 0:
+            factor = brentq(compare, limit, factor, xtol=1e-3)
+        elif error < 0:
+            factor = limit
+    correction = 1 / (1 + compare(factor))
+    return scale(correction * factor, correction)
+
+
+@lru_cache(maxsize=64)
+def wrap_job(job: Profile, cost: WrapperCost, units: int, update_share: float) -> Wrapped:
+    """Return what a wrapper with so many `units` changes, if it leaves that share of the update."""
+    steps = _remove_profiler(job)
+    if not steps:
+        return Wrapped()
+    gaps = np.concatenate([x.host[x.host > 0] for x in steps])
+    launch = gaps[gaps <= np.quantile(gaps, TYPICAL_GAPS)].mean()
+    tensors = max(len(step.gradient_sizes) for step in job.steps)
+    repeats = job.passes if cost.is_per_pass else 1
+    in_passes = repeats * launch * (cost.tensor * tensors + cost.unit * units)
+    in_update = launch * cost.updated_tensor * tensors
+    copied = cost.gradient_copies * (job.size or 0) + cost.weight_copies * (job.weights or 0)
+    rate = job.recording.facts.get("memory_bandwidth") or empirical.MEMORY_BANDWIDTH
+    copying = repeats * 2 * copied / rate  # A copy reads and writes.
+
+    def wrap(x: Launches) -> Launches:
+        passes, update = (flags / max(1, flags.sum()) for flags in (~x.updates, x.updates))
+        return x._replace(
+            host=x.host + in_passes * passes + in_update * update,
+            device=x.device * np.where(x.updates, update_share, 1) + copying * passes,
+        )
+
+    device, host = _average(steps)
+    wrapped_device, wrapped_host = _average(list(map(wrap, steps)))
+    # The net shortens the whole recorded update, including its waits for the host.
+    saved = (1 - update_share) * job.average(lambda step: step.update)
+    gap_time = job.average(lambda step: step.local) - device
+    return Wrapped(gap_time, wrapped_device - device + saved, host, wrapped_host - host)
