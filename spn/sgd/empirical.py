@@ -132,7 +132,7 @@ class WrapperCost(NamedTuple):
 
 # The launches are from tests/validation/wrapper_job.py. DDP copies each gradient into its bucket and
 # back. FSDP copies the gradients once, and the gathered parameters in both directions of a pass.
-DDP_COST = WrapperCost(2, 0, 0, gradient_copies=2, weight_copies=0, is_per_pass=False)
-FSDP_COST = WrapperCost(3, 100, 1, gradient_copies=1, weight_copies=2, is_per_pass=True)
+DDP_COST = WrapperCost(1, 0, 0, gradient_copies=2, weight_copies=0, is_per_pass=False)
+FSDP_COST = WrapperCost(4.8, 57, 2.5, gradient_copies=1, weight_copies=2, is_per_pass=True)
 PROFILER_SLOWDOWN = 2.0  # of a host that launches kernels, from the same script
 MEMORY_BANDWIDTH = 2e12  # bytes/s, unless recorded; that of an A100 with 80 GB

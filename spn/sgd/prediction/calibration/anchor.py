@@ -9,7 +9,8 @@ The estimate is the geometric mean of the anchored and the calibrated step (`sol
 """
 
 import math
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import field, replace
 
 from spn.core.immutable import immutable
 from spn.experiments.runner import Context
@@ -18,7 +19,7 @@ from spn.sgd.mechanism import Trait
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import TrainingPlan, list_paces, local_time, read_values, try_plans
 from spn.sgd.model.settings import Values
-from spn.sgd.prediction.calibration.losses import apply_known
+from spn.sgd.prediction.calibration.losses import TOLERANCE, Evidence, apply_known
 from spn.sgd.prediction.calibration.posterior import CalibratedInputs, FittedRun
 from spn.sgd.prediction.calibration.priors import Prior
 
@@ -38,12 +39,16 @@ class Anchor:
         For each run, the seconds per step of the nominal net.
     compute_factor : float
         The time of a pass in that net, relative to the calibrated one.
+    server_factor : float
+        The same for the update of an asynchronous server that only the runs have timed. Its workers
+        lose much only to such a shared resource, so this rises from 0 to 1 with their loss.
     times_links : bool
         Whether a timer of the communication has measured the links, so that they keep their rates.
     """
 
-    modelled: Mapping[FittedRun, float]
+    modelled: Mapping[FittedRun, float] = field(default_factory=dict)
     compute_factor: float = 1.0
+    server_factor: float = 0.0
     times_links: bool = False
 
     def find_run(self, plan: TrainingPlan) -> FittedRun | None:
@@ -63,10 +68,27 @@ class Anchor:
 
     def list_nominal(self, calibrated: CalibratedInputs) -> Values:
         """Return the changes that turn the calibrated inputs into the nominal ones."""
-        fitted = [p for p in calibrated.extremes if p.name in calibrated.fitted]
-        changes = _list_nominal(((p, calibrated.values[p.name]) for p in fitted), self.times_links)
-        if "compute" in calibrated.fitted:
-            changes["compute"] = self.compute_factor * calibrated.values["compute"]
+        fitted = (p for p in calibrated.extremes if p.name in calibrated.fitted)
+        return self._undo_fit({prior: calibrated.values[prior.name] for prior in fitted})
+
+    def make_plan(self, run: FittedRun) -> TrainingPlan:
+        """Return the plan of a run with the nominal inputs."""
+        values = read_values(run.inputs, run.plan)  # Its pass is scaled to the batch of the run.
+        fitted = {p: values[p.name] if p.name == "compute" else x for p, x in run.values.items()}
+        return apply_known(run.plan, self._undo_fit(fitted))
+
+    def _undo_fit(self, fitted: Mapping[Prior, float]) -> Values:
+        changes = {}
+        for prior, value in fitted.items():
+            if prior.name == "compute":
+                changes[prior.name] = self.compute_factor * value
+            elif prior.is_unknown or (prior.is_rate and self.times_links):
+                continue  # With -p NAME=fit, the user has named the cause.
+            elif prior.is_rate:  # Runs that are too fast for a stated rate disprove it.
+                changes[prior.name] = max(value, prior.stated)
+            else:
+                kept = self.server_factor if prior.tested_workers else 0.0
+                changes[prior.name] = prior.stated + kept * (value - prior.stated)
         return changes
 
     def extend(self, run: FittedRun, nominal: float) -> float:
@@ -79,38 +101,28 @@ class Anchor:
         return measured + nominal - modelled
 
 
-def find_anchor(
-    calibrated: CalibratedInputs, runs: Sequence[FittedRun], context: Context, *, times_links: bool
-) -> Anchor:
-    """Simulate the nominal net for the largest of the runs, which are in ascending order of size."""
+def find_anchor(evidence: Evidence, context: Context) -> Anchor:
+    """Simulate the nominal net for the largest runs."""
+    runs = [loss.fitted for loss in evidence.losses]
     # A logged wait for data is left out of its run, and would hide what the rest of the step loses.
     if not runs or any(x.run.plan.overrides.get("loading") == 0 for x in runs):
-        return Anchor({})
+        return Anchor()
     inputs = runs[0].inputs
-
-    def make_plan(x: FittedRun, compute: float | None) -> TrainingPlan:
-        changes = _list_nominal(x.values.items(), times_links)
-        if compute and "compute" not in x.run.plan.overrides:
-            changes["compute"] = x.run.work * compute
-        return apply_known(x.plan, changes)
-
-    compute = calibrated.inputs.settings.compute
-    factor = 1.0
-    first = next((x for x in runs if any(p.name == "compute" for p in x.values)), None)
-    if first and compute:
-        prior = next(p for p in first.values if p.name == "compute")
-        seconds = min(compute, prior.stated)
-        if prior.shape != "measured" or first.run.workers <= inputs.tensor:
-            plan = make_plan(first, None)
-            seconds = _solve_compute(inputs, plan, first.run.step_time, context) / first.run.work
-        if not seconds > 0:
-            return Anchor({})
-        factor = seconds / compute
-        compute = seconds
-    largest = [x for x in runs if x.run.workers == runs[-1].run.workers]
-    times = _time_plans(inputs, [make_plan(x, compute) for x in largest], context)
-    modelled = {x: time for x, time in zip(largest, times, strict=True) if time > 0}
-    return Anchor(modelled, factor, times_links)
+    last = evidence.losses[-1]
+    excess = last.seconds / last.step_time / TOLERANCE - 1
+    anchor = Anchor(server_factor=min(max(excess, 0.0), 1.0), times_links=evidence.times_links)
+    if timed := [(x, prior) for x in runs for prior in x.values if prior.name == "compute"]:
+        first, prior = timed[0]
+        if prior.shape == "measured" and first.run.workers > inputs.tensor:
+            factor = min(1.0, prior.stated / first.values[prior])  # A profiler only slows a job.
+        else:
+            factor = _solve_compute(inputs, anchor.make_plan(first), first.run.step_time, context)
+        if not factor > 0:
+            return Anchor()
+        anchor = replace(anchor, compute_factor=factor)
+    largest = [x for x in runs if x.run.workers == last.workers]
+    times = _time_plans(inputs, list(map(anchor.make_plan, largest)), context)
+    return replace(anchor, modelled={x: t for x, t in zip(largest, times, strict=True) if t > 0})
 
 
 def extrapolate_runs(
@@ -127,17 +139,6 @@ def extrapolate_runs(
     }
 
 
-def _list_nominal(fitted: Iterable[tuple[Prior, float]], keeps_links: bool) -> Values:
-    """Return the nominal value of each fitted input that has one, except for ``compute``."""
-    changes = {}
-    for prior, value in fitted:
-        if prior.is_unknown or prior.name == "compute" or (prior.is_rate and keeps_links):
-            continue  # With -p NAME=fit, the user has named the cause.
-        # Runs that are too fast for a stated rate disprove it.
-        changes[prior.name] = max(value, prior.stated) if prior.is_rate else prior.stated
-    return changes
-
-
 def _time_plans(inputs: Inputs, plans: Sequence[TrainingPlan], context: Context) -> list[float]:
     """Return the seconds per step, or NaN for an invalid plan."""
     paces = list_paces(try_plans(inputs, plans, context)).tolist()
@@ -145,11 +146,12 @@ def _time_plans(inputs: Inputs, plans: Sequence[TrainingPlan], context: Context)
 
 
 def _solve_compute(inputs: Inputs, plan: TrainingPlan, seconds: float, context: Context) -> float:
-    """Return the time of a pass with which a step takes so long, or NaN if the transfers forbid it.
+    """Return the factor on a pass with which a step takes so long, or NaN if the transfers forbid it.
 
     A step is convex in that time, so the secant method converges from a pass that fills the step.
     """
-    slope = local_time(read_values(inputs, plan.with_params({"compute": 1.0})) | {"update": 0})
+    values = read_values(inputs, plan)
+    slope = local_time(values | {"compute": 1, "update": 0})
     compute = seconds / slope
     previous = None
     for _ in range(MAX_ITERATIONS):
@@ -162,4 +164,4 @@ def _solve_compute(inputs: Inputs, plan: TrainingPlan, seconds: float, context: 
             return math.nan
         previous = compute, time
         compute -= (time - seconds) / slope
-    return compute
+    return compute / values["compute"]

@@ -74,7 +74,7 @@ class Basis:
     count: Count | None = None
     assumes_memory: bool = False
     evidence: Evidence = field(default_factory=Evidence)
-    anchor: Anchor = field(default_factory=lambda: Anchor({}))
+    anchor: Anchor = field(default_factory=Anchor)
 
     @property
     def capacity(self) -> float:
@@ -181,9 +181,7 @@ def _add_evidence(basis: Basis, substitutes: Substitutes, context: Context) -> B
     runs = [x for x in posterior.fitted_runs if x.run.plan not in timers]
     context = replace(context, seed=FIT_SEED)
     evidence = weigh_evidence(basis.given, runs, context, timed={plan.workers for plan in timers})
-    runs = [loss.fitted for loss in evidence.losses]
-    anchor = find_anchor(basis.calibrated, runs, context, times_links=evidence.times_links)
-    basis = replace(basis, evidence=evidence, anchor=anchor)
+    basis = replace(basis, evidence=evidence, anchor=find_anchor(evidence, context))
     if basis.is_anchored and evidence.worst:
         posterior = replace(posterior, warnings=(_warn_anchored(evidence.worst),))
     elif posterior.explanations:

@@ -8,20 +8,13 @@ lost time already. The estimate follows the fitted cause, and the interval cover
 
 import math
 from collections.abc import Iterator, Mapping
-from itertools import groupby
 
 from spn.core.result_table import Row
-from spn.experiments.runner import Context
-from spn.sgd.empirical import MEASUREMENT_ERROR, RUN_ERROR
-from spn.sgd.mechanism import Trait
-from spn.sgd.model.scenario import TrainingPlan, list_paces, read_values, try_plans
+from spn.sgd.empirical import RUN_ERROR
+from spn.sgd.model.scenario import TrainingPlan, read_values
 from spn.sgd.prediction.calibration.basis import Basis
-from spn.sgd.prediction.calibration.bottleneck_fits import (
-    MIN_LOAD,
-    SIGNIFICANT_SLOWDOWN,
-    SUSPECT_SCORE,
-)
-from spn.sgd.prediction.calibration.losses import TOLERANCE, Loss, apply_known, waits_for_slowest
+from spn.sgd.prediction.calibration.bottleneck_fits import MIN_LOAD, SUSPECT_SCORE
+from spn.sgd.prediction.calibration.losses import TOLERANCE, Loss, waits_for_slowest
 from spn.sgd.prediction.intervals import Outcome, Z
 from spn.sgd.prediction.solving.sensitivity import WIDE_RATIO, Effects
 
@@ -30,33 +23,71 @@ MARGIN = math.exp(Z * RUN_ERROR)  # A real run differs from the time that its ca
 Bounds = dict[TrainingPlan, tuple[float, float]]
 
 
-def bound_plans(basis: Basis, outcomes: Mapping[TrainingPlan, Outcome], context: Context) -> Bounds:
+def bound_plans(basis: Basis, outcomes: Mapping[TrainingPlan, Outcome]) -> Bounds:
     """Return the shortest and the longest step of each plan for which the causes disagree."""
-    losses = basis.evidence.losses
-    waiting = {p: ends for p in outcomes if (ends := _bound_loader(basis, p, outcomes[p]))}
-    if not losses:
-        return waiting
-    beyond = [p for p in outcomes if losses[-1].is_significant and _is_beyond(basis, p)]
-    known_shares = _find_known_shares(basis, {p: outcomes[p] for p in beyond}, context)
-    below = [p for p in outcomes if basis.given.tensor < p.workers < losses[0].workers]
-    below = below if losses[0].is_significant else []
-    known_shares |= _find_known_shares(basis, {p: outcomes[p] for p in below}, context)
     bounds = {}
     for plan, outcome in outcomes.items():
-        if plan in beyond:
-            times = list(_extend_upwards(basis, plan, outcome, known_shares[plan]))
-        elif plan in below:
-            times = list(_shrink_loss(basis, plan, outcome, known_shares[plan]))
-        elif plan.workers < losses[0].workers:
-            times = list(_extend_downwards(basis, plan, outcome))
-        else:
-            times = list(_interpolate(basis, plan, outcome))
-        times += _keep_turns(basis, plan, outcome)
+        times = [*_extend_nearest_run(basis, plan, outcome), *_keep_turns(basis, plan, outcome)]
+        ends = list(_bound_loader(basis, plan, outcome) or ())
         if times and all(time > 0 for time in times):  # A model may lack a computing time.
-            bounds[plan] = min(times) / MARGIN, max(times) * MARGIN
-    for plan, own in waiting.items():
-        bounds[plan] = min(own + bounds.get(plan, own)), max(own + bounds.get(plan, own))
+            ends += min(times) / MARGIN, max(times) * MARGIN
+        if ends:
+            bounds[plan] = min(ends), max(ends)
     return bounds
+
+
+def _extend_nearest_run(basis: Basis, plan: TrainingPlan, outcome: Outcome) -> Iterator[float]:
+    """Yield the step if the loss of the nearest run stays, and if that run saturates a resource."""
+    losses = basis.evidence.losses
+    if not losses or any(run.is_comparable and run.plain_plan == plan for run in basis.runs):
+        return
+    # Between two runs, the loss of the larger may set in at any size.
+    nearest = next((x for x in losses if x.workers >= plan.workers), losses[-1])
+    smaller = [x for x in losses if x.workers < nearest.workers]
+    steady = _scale(nearest, outcome)
+    if plan.workers < losses[0].workers and not basis.evidence.shows_compute:
+        second = next((x for x in losses if x.workers > nearest.workers), None)
+        # Two equally fast runs on one node rule out that either spends much on a shared resource.
+        is_level = second and _scale(second, outcome) < (1 + RUN_ERROR) * steady
+        if not (second and is_level) or second.workers > basis.inputs.per_node > 1:
+            yield steady * plan.workers / nearest.workers
+    if not nearest.is_significant:
+        return
+    # Workers that wait for nobody lose much only to a shared resource, unless even one alone does.
+    if waits_for_slowest(nearest.plan) or nearest.fits_one_worker or losses[0].is_major:
+        yield steady
+    if plan.workers < nearest.workers:
+        yield _scale(smaller[-1], outcome) if smaller else outcome.efficiency * outcome.step_time
+    sharers = math.inf if _fits_global_resource(basis) else _count_sharers(basis)
+    per_sharer = nearest.step_time / nearest.work / min(nearest.workers, sharers)
+    is_saturated = all(
+        x.agrees_with(per_sharer * x.work * min(x.workers, sharers)) for x in smaller
+    )
+    if is_saturated and plan.workers > nearest.workers:
+        yield steady * min(plan.workers, sharers) / min(nearest.workers, sharers)
+
+
+def _scale(loss: Loss, outcome: Outcome) -> float:
+    """Return the step of a run if it had the work of another plan, such as fewer passes."""
+    return loss.step_time * outcome.efficiency * outcome.step_time / loss.work
+
+
+def _keep_turns(basis: Basis, plan: TrainingPlan, outcome: Outcome) -> Iterator[float]:
+    """Yield the step if workers that have not collided on a server's link never do until it is full."""
+    runs = [x for x in basis.evidence.losses if x.plan.mechanism == plan.mechanism]
+    if not (
+        outcome.is_contended
+        and outcome.load > MIN_LOAD
+        and runs
+        and runs[0].workers < runs[-1].workers < plan.workers
+    ):
+        return
+    first = _scale(runs[0], outcome)
+    last = _scale(runs[-1], outcome)
+    if math.log(last / first) < Z * math.sqrt(2) * RUN_ERROR:  # no more than noise
+        values = read_values(basis.inputs, plan)
+        updating = plan.workers * values.get("update", 0) / values.get("shards", 1)
+        yield min(outcome.step_time, max(last, updating, outcome.load * outcome.step_time))
 
 
 def _bound_loader(basis: Basis, plan: TrainingPlan, outcome: Outcome) -> tuple[float, float] | None:
@@ -113,37 +144,6 @@ def _describe_doubt(basis: Basis, plan: TrainingPlan) -> str:
     )
 
 
-def _is_beyond(basis: Basis, plan: TrainingPlan) -> bool:
-    """Return whether a plan is larger than all runs, or as large and set up differently."""
-    largest = basis.evidence.losses[-1].workers
-    is_run = any(run.is_comparable and run.plain_plan == plan for run in basis.runs)
-    return plan.workers > largest or (plan.workers == largest and not is_run)
-
-
-def _find_known_shares(
-    basis: Basis, outcomes: Mapping[TrainingPlan, Outcome], context: Context
-) -> dict[TrainingPlan, float]:
-    """Return the share of each step that the known inputs explain.
-
-    It falls as a job grows, so the largest plan within a node and across nodes stands for the others.
-    """
-    inputs = basis.inputs
-    changes = basis.evidence.list_known(basis.given, basis.calibrated)
-    groups = groupby(outcomes, lambda plan: (plan.mechanism, plan.workers > inputs.per_node))
-    series = [list(plans) for _, plans in groups]
-    results = try_plans(inputs, [apply_known(plans[-1], changes) for plans in series], context)
-    return {
-        plan: min(1.0, plans[-1].workers / pace / outcomes[plans[-1]].step_time)
-        for plans, pace in zip(series, list_paces(results), strict=True)
-        for plan in plans
-    }
-
-
-def _scale(loss: Loss, outcome: Outcome) -> float:
-    """Return the step of a run if it had the work of another plan, such as fewer passes."""
-    return loss.step_time * outcome.efficiency * outcome.step_time / loss.work
-
-
 def _count_sharers(basis: Basis) -> float:
     """Return the most workers that are taken to share a saturated resource.
 
@@ -171,114 +171,3 @@ def _fits_global_resource(basis: Basis) -> bool:
     limits = [(x, pace * x.work * x.workers) for x in others]
     is_flat = any(x.workers < last.workers and x.step_time - t < TOLERANCE * t for x, t in limits)
     return (is_flat or basis.is_anchored) and all(x.agrees_with(seconds) for x, seconds in limits)
-
-
-def _extend_upwards(
-    basis: Basis, plan: TrainingPlan, outcome: Outcome, known_share: float
-) -> Iterator[float]:
-    """Yield the step if the largest run's loss stays as it is, and if it grows as fast as it can."""
-    *others, last = basis.evidence.losses
-    steady = _scale(last, outcome)
-    # Workers that wait for nobody lose much only to a shared resource, unless even one alone does.
-    if waits_for_slowest(last.plan) or last.fits_one_worker or basis.evidence.losses[0].is_major:
-        yield max(steady, known_share * outcome.step_time)
-    if _fits_global_resource(basis):
-        yield steady * plan.workers / last.workers
-    sharers = _count_sharers(basis)
-    before = min(last.workers, sharers)
-    after = min(plan.workers, sharers)
-    if after == before:
-        return
-    per_sharer = last.step_time / last.work / before
-    if all(x.agrees_with(per_sharer * x.work * min(x.workers, sharers)) for x in others):
-        yield _saturate(basis, last, plan, outcome)
-    elif smaller := [x for x in others if x.workers < before]:
-        # The throughput still rose while time was being lost, so the loss is extended linearly.
-        growth = (steady - _scale(smaller[-1], outcome)) / (before - smaller[-1].workers)
-        yield steady + max(0.0, growth) * (after - before)
-
-
-def _interpolate(basis: Basis, plan: TrainingPlan, outcome: Outcome) -> Iterator[float]:
-    """Yield the step between two runs if the loss of the larger sets in early, and if it does late."""
-    losses = basis.evidence.losses
-    smaller = [loss for loss in losses if loss.workers <= plan.workers][-1]
-    larger = next((loss for loss in losses if loss.workers > plan.workers), None)
-    if larger is None or smaller.workers == plan.workers or not larger.is_significant:
-        return
-    is_same = smaller.plan.mechanism == larger.plan.mechanism == plan.mechanism
-    sharers = _count_sharers(basis)
-    if is_same and smaller.workers < sharers:
-        yield max(_scale(smaller, outcome), _saturate(basis, larger, plan, outcome))
-    if basis.is_anchored:  # A slow device may be the first or the last of the added ones.
-        yield from (_scale(smaller, outcome), _scale(larger, outcome))
-    elif is_same and larger.workers <= sharers:
-        yield _scale(larger, outcome)
-
-
-def _shrink_loss(
-    basis: Basis, plan: TrainingPlan, outcome: Outcome, known_share: float
-) -> Iterator[float]:
-    """Yield the step if the smallest run's loss has not set in yet, and if a shared resource causes it."""
-    first = basis.evidence.losses[0]
-    known = max(known_share, outcome.efficiency * basis.evidence.compute_factor) * outcome.step_time
-    yield known
-    yield max(known, _saturate(basis, first, plan, outcome))
-
-
-def _saturate(basis: Basis, loss: Loss, plan: TrainingPlan, outcome: Outcome) -> float:
-    """Return the step that a shared resource allows if a run has saturated it."""
-    sharers = _count_sharers(basis)
-    return _scale(loss, outcome) * min(plan.workers, sharers) / min(loss.workers, sharers)
-
-
-def _extend_downwards(basis: Basis, plan: TrainingPlan, outcome: Outcome) -> Iterator[float]:
-    """Yield the step if the smallest run saturates a resource, and if it exchanges without overlap."""
-    evidence = basis.evidence
-    if evidence.shows_compute:
-        return
-    first = evidence.losses[0]
-    second = next((loss for loss in evidence.losses if loss.workers > first.workers), None)
-    per_node = basis.inputs.per_node
-    shares_same_link = second and (second.workers <= per_node or per_node == 1)
-    if second is None or second.is_significant or not shares_same_link:
-        yield _scale(first, outcome) * plan.workers / first.workers
-    if second is None:
-        return
-
-    def count_traffic(workers: int) -> float:
-        if Trait.SERVER in plan.mechanism.traits:
-            return workers
-        return 1 - 1 / (workers if shares_same_link else math.ceil(workers / per_node))  # of a ring
-
-    # Each step is a multiple of its work plus one of its traffic. Two runs give both factors.
-    traffic = count_traffic(first.workers) / first.work, count_traffic(second.workers) / second.work
-    if traffic[1] <= traffic[0]:
-        return
-    noise = math.exp(SIGNIFICANT_SLOWDOWN * MEASUREMENT_ERROR)
-    slowdown = noise * second.step_time / second.work - first.step_time / first.work
-    exchange = max(0.0, slowdown) / (traffic[1] - traffic[0])
-    if exchange * count_traffic(first.workers) > first.step_time:
-        return  # No exchange grows that fast.
-    computing = first.step_time - exchange * count_traffic(first.workers)
-    computing = max(computing, MEASUREMENT_ERROR * first.step_time)
-    yield _scale(first, outcome) * computing / first.step_time + exchange * count_traffic(
-        plan.workers
-    )
-
-
-def _keep_turns(basis: Basis, plan: TrainingPlan, outcome: Outcome) -> Iterator[float]:
-    """Yield the step if workers that have not collided on a server's link never do until it is full."""
-    runs = [x for x in basis.evidence.losses if x.plan.mechanism == plan.mechanism]
-    if not (
-        outcome.is_contended
-        and outcome.load > MIN_LOAD
-        and runs
-        and runs[0].workers < runs[-1].workers < plan.workers
-    ):
-        return
-    first = _scale(runs[0], outcome)
-    last = _scale(runs[-1], outcome)
-    if math.log(last / first) < SIGNIFICANT_SLOWDOWN * RUN_ERROR:
-        values = read_values(basis.inputs, plan)
-        updating = plan.workers * values.get("update", 0) / values.get("shards", 1)
-        yield min(outcome.step_time, max(last, updating, outcome.load * outcome.step_time))

@@ -91,7 +91,7 @@ def predict_plans(
         # A nested limit turns the deadline into an error.
         with suppress(budget.TimeLimitError), budget.limit(None):
             anchored = extrapolate_runs(basis.anchor, calibrated, results, context)
-            bounds = bound_plans(basis, summaries, context)
+            bounds = bound_plans(basis, summaries)
             effects = _find_effects(basis, summaries, context)
     if not effects:
         warnings.append(
@@ -188,7 +188,9 @@ def add_interval(
         result, outcome = apply_anchor(
             replace(result, details={**result.details, **steps}), outcome, anchored
         )
-        ends += anchored / MARGIN, anchored * MARGIN
+        is_run = any(run.is_comparable and run.workers == plan.workers for run in basis.runs)
+        margin = 1.0 if is_run else MARGIN
+        ends += anchored / margin, anchored * margin
     simulated = result.measures["steps"]
     shortest = min(ends)
     longest = max(ends)
