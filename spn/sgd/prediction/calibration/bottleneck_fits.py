@@ -7,6 +7,10 @@ functions ``extend_to_*`` widen the interval of a guessed resource for the same 
 A few runs can have several explanations. One slow run on four nodes may be due to the network or to
 the computation, and the cost has a minimum for each. If the mode needs an implausible input, the
 other minima are therefore sought too. The output lists them, and the intervals cover them.
+
+The costs of two such minima can differ by less than their noise. Where the speed of a server or of a
+link is only guessed, the costs therefore do not decide. Each resource is fitted from its own start,
+and the first in a fixed order that reproduces the runs is used.
 """
 
 import math
@@ -34,6 +38,8 @@ RESTART_SCORE = 4.0
 # From this score, an input is in doubt if another one could explain the runs. It stands for 1.5 times
 # an estimated pass, or for a scaling loss of 8 % beside a link of unknown speed.
 SUSPECT_SCORE = 1.0
+# In deviations of one run: in 95 % of the cases, noise makes a run slower than another by less.
+SIGNIFICANT_SLOWDOWN = Z * math.sqrt(2)
 OVERLOAD_FACTOR = 1000  # A resource that is so much slower is the bottleneck, if it ever can be.
 # Below the first load, a server's link does not limit its workers, even if they are in lockstep.
 # Above the second, more workers hardly raise its throughput.
@@ -51,9 +57,19 @@ def explain_runs(model: LinearModel) -> tuple[LinearModel, dict[Prior, LinearMod
 
     The search starts at `model`, and may move it.
     """
-    mode = _find_mode(model)
-    explanations = _suspect_guessed_link(mode) or _list_explanations(mode)
-    return next(iter(explanations.values()), mode), explanations
+    explanations = _compare_bottlenecks(model)
+    if not explanations:
+        mode = _find_mode(model)
+        explanations = _suspect_guessed_link(mode) or _list_explanations(mode)
+        return next(iter(explanations.values()), mode), explanations
+    fit = next(iter(explanations.values()))
+    fit.descend()
+    if (
+        len(explanations) == 1
+        and max(map(measure_excess, model.priors, fit.scores, strict=False)) <= 0
+    ):
+        return fit, {}
+    return fit, explanations
 
 
 def choose_deciding_run(explanations: Mapping[Prior, LinearModel]) -> int:
@@ -99,6 +115,30 @@ def extend_to_idle_link(model: LinearModel, prior: Prior, end: Floats) -> Floats
     scores[j] -= Z
     fit = model.move(_refit_compute(model, scores), model.free)
     return fit.scores if _measure_misfit(fit, prior) < Z else end
+
+
+def _compare_bottlenecks(model: LinearModel) -> dict[Prior, LinearModel]:
+    """Return the resources of a server that can each explain why its runs are slow.
+
+    The result is empty unless one of them is only guessed, and the runs are slower than the
+    guess implies. The update comes before the link, for two reasons. It allows the least
+    throughput beyond the runs, so the estimate errs on the safe side. And its effect is smooth,
+    whereas collisions on a link can match a small slowdown by chance.
+    """
+    by_name = {p.name: p for p in model.priors if _can_saturate(p)}
+    resources = [by_name[name] for name in ("update", "bandwidth") if name in by_name]
+    has_server = any(run.plan.mechanism.updates_on_arrival for run in model.runs)
+    if not (has_server and any(prior.shape == "guessed" for prior in resources)):
+        return {}
+    model.measure_jacobian(only={*PASS_INPUTS, *by_name})
+    noise = np.maximum(model.noise, RUN_ERROR)
+    if (_list_slowdowns(model) < SIGNIFICANT_SLOWDOWN * noise).all():
+        return {}
+    fits = {prior: _fit_bottleneck(model, prior) for prior in resources}
+    misfits = {prior: _measure_misfit(fit, prior) for prior, fit in fits.items()}
+    # The sort is stable, so only an explanation that fits poorly loses its place.
+    ranked = sorted(resources, key=lambda prior: misfits[prior] > Z)
+    return {prior: fits[prior] for prior in ranked if misfits[prior] < MAX_RESIDUAL}
 
 
 def _suspect_guessed_link(model: LinearModel) -> dict[Prior, LinearModel]:

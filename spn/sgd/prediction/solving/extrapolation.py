@@ -13,7 +13,11 @@ from spn.core.result_table import Row
 from spn.sgd.empirical import RUN_ERROR
 from spn.sgd.model.scenario import TrainingPlan, read_values
 from spn.sgd.prediction.calibration.basis import Basis
-from spn.sgd.prediction.calibration.bottleneck_fits import MIN_LOAD, SUSPECT_SCORE
+from spn.sgd.prediction.calibration.bottleneck_fits import (
+    MIN_LOAD,
+    SIGNIFICANT_SLOWDOWN,
+    SUSPECT_SCORE,
+)
 from spn.sgd.prediction.calibration.losses import TOLERANCE, Loss, waits_for_slowest
 from spn.sgd.prediction.intervals import Outcome, Z
 from spn.sgd.prediction.solving.sensitivity import WIDE_RATIO, Effects
@@ -84,7 +88,7 @@ def _keep_turns(basis: Basis, plan: TrainingPlan, outcome: Outcome) -> Iterator[
         return
     first = _scale(runs[0], outcome)
     last = _scale(runs[-1], outcome)
-    if math.log(last / first) < Z * math.sqrt(2) * RUN_ERROR:  # no more than noise
+    if math.log(last / first) < SIGNIFICANT_SLOWDOWN * RUN_ERROR:
         values = read_values(basis.inputs, plan)
         updating = plan.workers * values.get("update", 0) / values.get("shards", 1)
         yield min(outcome.step_time, max(last, updating, outcome.load * outcome.step_time))
