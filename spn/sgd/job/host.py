@@ -10,6 +10,7 @@ the device already waits. `wrap_job` therefore repeats the recorded launches wit
 """
 
 from functools import lru_cache
+from statistics import fmean
 from typing import NamedTuple
 
 import numpy as np
@@ -25,7 +26,8 @@ from spn.sgd.job.variation import find_loader
 # hides the host, so matching the step exactly would turn noise into any speed of the host.
 STEP_TOLERANCE = 0.05
 MIN_HOST_FACTOR = 0.1  # a judgement: even with stacks, a profiler slows the host less than tenfold
-TYPICAL_GAPS = 0.95  # the share of launches that no other work of the script precedes; a judgement
+# A gap between launches that exceeds the median by this factor holds other work of the script.
+MAX_GAP_RATIO = 10
 
 
 class Wrapped(NamedTuple):
@@ -34,12 +36,12 @@ class Wrapped(NamedTuple):
     Attributes
     ----------
     gaps : float
-        The time for which the device waits for a host that never synchronises. Such a host works
-        on while the device waits for the network, so these gaps are no part of a pass.
+        The waits of the device that its host can close while the device waits for the network. They
+        are no part of a pass.
     added : float
         The time that the wrapper adds to the passes.
     host, added_host : float
-        The time that such a host needs, alone and for the wrapper; 0 if the host synchronises.
+        The time that the host needs, alone and for the wrapper.
     """
 
     gaps: float = 0.0
@@ -64,16 +66,25 @@ def time_step(launches: Launches) -> float:
     return float((lead + busy[ends] - np.append(0.0, launched[ends[:-1]])).sum())
 
 
-def _measure(launches: Launches) -> tuple[float, float]:
-    """Return the seconds for which a step occupies the device, and a host that never waits for it."""
+def _time_alone(launches: Launches) -> float:
+    """Return the seconds of a step that waits for no network."""
     if launches.waits.any():
-        return time_step(launches), 0.0
-    return float(launches.device.sum()), float(launches.host.sum())
+        return time_step(launches)
+    return float(max(launches.device.sum(), launches.host.sum()))
 
 
-def _average(steps: list[Launches]) -> tuple[float, float]:
-    device, host = np.mean(list(map(_measure, steps)), axis=0).tolist()
-    return device, host
+def _time_device(launches: Launches) -> float:
+    """Return the seconds of a step without the gaps that the host closes during the transfers.
+
+    A host that never synchronises closes all. Any other starts each step together with its device,
+    and can only launch the update while the last gradients are being sent.
+    """
+    if not launches.waits.any():
+        return float(launches.device.sum())
+    seconds = time_step(launches)
+    passes = time_step(launches._replace(host=launches.host * ~launches.updates))
+    # The net bounds a step by the time of the host, so only gaps within that bound can be left out.
+    return min(seconds, passes + seconds - float(launches.host.sum()))
 
 
 @lru_cache(maxsize=2)
@@ -88,7 +99,7 @@ def _remove_profiler(job: Profile) -> list[Launches]:
         return [x._replace(host=host * x.host, device=device * x.device) for x in steps]
 
     def compare(factor: float) -> float:
-        return max(_average(scale(factor))) / seconds - 1
+        return fmean(map(_time_alone, scale(factor))) / seconds - 1
 
     factor = 1 / empirical.PROFILER_SLOWDOWN
     if abs(error := compare(factor)) > STEP_TOLERANCE:
@@ -107,8 +118,8 @@ def wrap_job(job: Profile, cost: WrapperCost, units: int, update_share: float) -
     steps = _remove_profiler(job)
     if not steps:
         return Wrapped()
-    gaps = np.concatenate([x.host[x.host > 0] for x in steps])
-    launch = gaps[gaps <= np.quantile(gaps, TYPICAL_GAPS)].mean()
+    gaps = np.concatenate([x.host[(x.host > 0) & ~x.waits] for x in steps])
+    launch = gaps[gaps <= MAX_GAP_RATIO * np.median(gaps)].mean()
     tensors = max(len(step.gradient_sizes) for step in job.steps)
     repeats = job.passes if cost.is_per_pass else 1
     in_passes = repeats * launch * (cost.tensor * tensors + cost.unit * units)
@@ -124,9 +135,10 @@ def wrap_job(job: Profile, cost: WrapperCost, units: int, update_share: float) -
             device=x.device * np.where(x.updates, update_share, 1) + copying * passes,
         )
 
-    device, host = _average(steps)
-    wrapped_device, wrapped_host = _average(list(map(wrap, steps)))
+    device = fmean(map(_time_device, steps))
+    added = fmean(_time_device(wrap(x)) for x in steps) - device
     # The net shortens the whole recorded update, including its waits for the host.
     saved = (1 - update_share) * job.average(lambda step: step.update)
     gap_time = job.average(lambda step: step.local) - device
-    return Wrapped(gap_time, wrapped_device - device + saved, host, wrapped_host - host)
+    host = fmean(x.host.sum() for x in steps)
+    return Wrapped(gap_time, added + saved, host, in_passes + in_update)

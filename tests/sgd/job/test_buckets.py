@@ -57,7 +57,7 @@ def test_the_first_gradient_leaves_at_once(tmp_path):
     # The first 10 MB are ready after 60 ms and have left when the other 30 MB are, after 120 ms.
     prediction = predict(tmp_path, contention=0)
     assert prediction["step_time"][0] == pytest.approx(0.12 + 30e6 / BANDWIDTH + 0.01, rel=2e-3)
-    assert "first bucket 1 MiB" in str(prediction)
+    assert {a.name: a.value for a in prediction.assumptions}["first_bucket"] == 2**20
 
 
 @pytest.mark.parametrize("params", [{"bucket": "25 MiB"}, {"first_bucket": "25 MiB"}])
@@ -65,7 +65,7 @@ def test_a_stated_size_applies_to_the_first_bucket_too(tmp_path, params):
     # 30 MB are ready after 100 ms, and the link is then busy until all 40 MB have left.
     prediction = predict(tmp_path, contention=0, **params)
     assert prediction["step_time"][0] == pytest.approx(0.1 + 40e6 / BANDWIDTH + 0.01, rel=2e-3)
-    assert "first bucket 1 MiB" not in str(prediction)
+    assert 2**20 not in [a.value for a in prediction.assumptions]
 
 
 def test_a_traced_job_keeps_its_first_bucket(tmp_path):

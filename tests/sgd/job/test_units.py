@@ -50,7 +50,7 @@ def predict(folder, bandwidth, **params):
 def test_only_the_root_unit_is_exposed_on_a_fast_link(tmp_path):
     # Half of the root's 25 MB arrives before the pass, and leaves after it. The head computes for no
     # time here, so the last block is gathered again in the open too. The update is halved.
-    prediction = predict(record(tmp_path), 1e9)
+    prediction = predict(record(tmp_path), 1e9, wrapping=0)
     assert "FSDP wraps each repeated block" in " ".join(str(prediction).split())
     seconds = prediction["step_time"][0]
     assert seconds == pytest.approx(0.12 + (25e6 + 10e6 + 25e6) / 2e9 + 0.005, rel=2e-3)

@@ -427,6 +427,7 @@ def test_a_recording_counts_for_the_clusters_with_its_device(tmp_path):
         plan(params, a100, **DEVICES)
     with pytest.raises(SpnError, match="clusters do not match"):
         plan({"samples": "1M"}, a100, h100, **DEVICES | {"cluster": "a100-efa"})
-    for cluster, is_other in (("a100-tcp", False), ("h100-efa", True)):
-        prediction = predict({}, a100, cluster=cluster, workers=1, bandwidth=None)
-        assert ("is from NVIDIA A100" in " ".join(str(prediction).split())) == is_other
+    with pytest.raises(SpnError, match="traced on NVIDIA A100"):
+        plan({"samples": "1M"}, a100, **DEVICES | {"cluster": "h100-efa"})
+    prediction = predict({}, a100, cluster="a100-tcp", workers=1, bandwidth=None)
+    assert prediction["step_time"][0] == pytest.approx(0.13, rel=0.01)

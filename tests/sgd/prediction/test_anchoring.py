@@ -1,9 +1,10 @@
-"""Estimates for constructed jobs whose loss no input of the model can reproduce.
+"""Estimates that stay near the runs, mostly for jobs whose loss no input of the model can reproduce.
 
 A slow device, or a loader that each node has for itself, costs the same on any number of nodes. Storage
 that all nodes share allows the same throughput at any size.
 """
 
+import numpy as np
 import pytest
 
 import spn
@@ -76,3 +77,51 @@ def test_a_throughput_that_still_rises_is_not_taken_for_a_limit():
     runs = {1: 0.2, 8: 0.205, 16: 0.33, 32: 0.35}
     prediction = predict(runs, 128, JOB | {"compute": 0.2}, explain=False)
     assert prediction.rows[0].measures["step_time"].high < 2 * 0.35
+
+
+RING = {"size": 1e9, "spread": 0, "update": 0, "layers": 1}
+
+
+def test_the_estimate_lies_between_the_fit_and_the_largest_run():
+    """The runs fit a link of 2 GB/s, or a constant loss beside the nominal 12.5 GB/s."""
+    fitted = 0.3 + 2 * (15 / 16) / 2
+    anchored = 0.8 + 2 * (15 / 16 - 1 / 2) / 12.5
+    prediction = predict({1: 0.3, 2: 0.8}, [2, 16], RING)
+    step = prediction.rows[1].measures["step_time"]
+    assert list(prediction["step_time"]) == pytest.approx(
+        [0.8, (fitted * anchored) ** 0.5], rel=0.01
+    )
+    assert step.low < anchored / 1.03 and step.high > fitted
+    assert "the largest run and the nominal links give 870 ms" in prediction.summary[0]
+    assert sum(prediction.breakdowns[0].parts.values()) == pytest.approx(step.value)
+    assert prediction.causes and not prediction.changes
+
+
+def test_the_anchor_keeps_the_order_of_similar_mechanisms():
+    """A ring sends the same bytes for ZeRO-1 as for an all-reduce, and half as many more for FSDP."""
+    options = {"mechanism": ["all-reduce", "zero1", "fsdp"], "explain": False}
+    plain, zero1, fsdp = predict({1: 0.3, 2: 0.8}, 16, RING, **options)["step_time"]
+    assert zero1 == pytest.approx(plain, rel=0.01) and fsdp > 1.1 * plain
+
+
+def test_a_plan_is_ranked_by_the_anchored_estimate():
+    """100 steps take 104 s on 16 workers, but 124 s by the fit alone."""
+    params = RING | {"batch": 1, "accumulation": 1, "samples": 1600}
+    options = {"bandwidth": "100 Gbit/s", "mechanism": "ddp", "workers": [16, 32], "seed": 1}
+    runs = {1: 0.3, 2: 0.8}
+    best = spn.plan(params=params, measured=runs, deadline="120 s", n_jobs=1, **options)
+    durations = {row["workers"]: row["duration"] for row in best.rows}
+    assert durations[16] == pytest.approx(100 * predict(runs, 16, RING)["step_time"][0], rel=0.01)
+
+
+@pytest.mark.parametrize("runs", [{4: 0.386, 8: 0.517}, {1: 0.3, 8: 0.34}, {8: 0.5}])
+def test_logs_and_measured_runs_give_the_same_prediction(tmp_path, runs):
+    logs = [tmp_path / f"{workers}.log" for workers in runs]
+    for log, (workers, seconds) in zip(logs, runs.items(), strict=True):
+        times = seconds * np.random.default_rng(1).normal(1, 0.018, 200)
+        lines = (f"step {i} | step_time {time:.5f} s" for i, time in enumerate(times))
+        log.write_text("\n".join([f"world_size={workers}", *lines]))
+    params = {"size": "2 GB", "per_node": 4}
+    logged = predict(None, [16, 64], params, traces=logs, explain=False)
+    typed = predict(runs, [16, 64], params, explain=False)
+    assert list(logged["step_time"]) == pytest.approx(list(typed["step_time"]), rel=0.03)

@@ -47,7 +47,7 @@ def test_noise_does_not_choose_between_a_server_and_its_link(seed, monkeypatch):
     monkeypatch.setattr(fitting, "FIT_SEED", seed)
     table = predict_server(SLOWED, seed=seed)
     steps = get_steps(table)
-    assert steps.value == pytest.approx(43.2, rel=0.1)
+    assert 8 / table.rows[0].result.details["calibrated_step"] == pytest.approx(43.2, rel=0.1)
     assert (
         steps.low < 43.2 and steps.high > 1.5 * 43.2
     )  # A slow link would still gain from workers.

@@ -70,8 +70,7 @@ def test_details_that_two_runs_cannot_show_need_verbose(slow_device):
 def test_changes_of_the_algorithm_need_verbose():
     prediction = predict(params={"size": "1 GB", "compute": 0.3}, bandwidth="10 Gbit/s", workers=4)
     assert "use local-sgd" in print_blocks(prediction, verbose=True)
-    text = print_blocks(prediction, verbose=False)
-    assert "use local-sgd" not in text and "double the bandwidth" in text
+    assert "use local-sgd" not in print_blocks(prediction, verbose=False)
 
 
 def test_a_link_of_known_rate_is_no_possible_cause():

@@ -43,7 +43,8 @@ def test_an_exact_rate():
 def test_a_run_corrects_the_rate_but_not_its_own_error():
     own = spn.parse('import "sgd/all_reduce.spn"\nparam compression : number = 0.5')
     prediction = predict({2: time_step(2)}, mechanism=own, size=2e9)
-    assert prediction["step_time"][0] == pytest.approx(time_step(16), rel=0.01)
+    anchored = time_step(2) + time_step(16, 10e9) - time_step(2, 10e9)
+    assert prediction["step_time"][0] == pytest.approx((time_step(16) * anchored) ** 0.5, rel=0.01)
     rate = get_input(prediction, "bandwidth")
     # The true rate is 2e9. The outer limits are regression guards on the interval's width.
     assert rate.origin == "fitted" and 1.5e9 < rate.low < 2e9 < rate.high < 2.5e9
@@ -171,8 +172,10 @@ def test_runs_show_a_scaling_loss(given):
     runs = {2: 1.1, 4: 1.2, 8: 1.3}
     table = spn.predict(params=LOCAL | given, measured=runs, workers=64, **QUICK)
     # A regression guard on a known bias. With a given computation, the priors attribute 18 ms to
-    # the update and fit a loss of 0.089 instead of 0.1, so the step is 2.4 % too short.
-    assert table["step_time"][0] == pytest.approx(1.6, rel=0.03)
+    # the update and fit a loss of 0.089 instead of 0.1, so the fitted step is 2.4 % too short.
+    assert table["step_time"][0] == pytest.approx((1.6 * 1.3) ** 0.5, rel=0.015)
+    step = table.rows[0].measures["step_time"]
+    assert step.low < 1.3 and step.high > 1.6
 
 
 @pytest.mark.parametrize(

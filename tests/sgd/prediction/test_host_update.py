@@ -6,6 +6,7 @@ import pytest
 
 import spn
 from tests.sgd.inputs import QUICK
+from tests.sgd.reading.test_gpu_recordings import write_recording
 from tests.sgd.synthetic import Rank
 
 JOB = {"size": "2 GB", "per_node": 8}
@@ -104,3 +105,28 @@ def test_other_updates_are_not_taken_for_offloading(tmp_path):
     assert not is_recognised(predict(write_trace(tmp_path, on_device=False), JOB))
     assert not is_recognised(predict(write_trace(tmp_path), JOB | {"update": "1 s"}))
     assert is_recognised(predict(write_trace(tmp_path), JOB))
+
+
+def test_a_trace_does_not_show_whether_the_parameters_are_offloaded(tmp_path):
+    prediction = predict(write_trace(tmp_path), JOB, mechanism="fsdp")
+    assert "memory" not in prediction.measures
+    assert "-p offload=true" in str(prediction)
+
+
+@pytest.mark.parametrize(("offload", "state"), [(False, 2 * 2e9 / 8), (True, 0)])
+def test_offloaded_parameters_and_gradients_take_no_device_memory(tmp_path, offload, state):
+    """Otherwise, the update holds an eighth of each."""
+    params = JOB | {"offload": offload, "layers": 1, "activation_memory": 0, "update_memory": 0}
+    prediction = predict(write_trace(tmp_path), params, mechanism="fsdp", detail="coarse")
+    assert prediction["update_memory"][0] == pytest.approx(state)
+
+
+def test_a_recorded_peak_is_not_put_down_to_offloaded_parameters(tmp_path):
+    """The 10 GB on the device do not depend on the 40 GB on the host, or on their shards."""
+    write_trace(tmp_path).rename(tmp_path / "rank0.pt.trace.json")
+    sizes = {"trainable_bytes": 40 * 10**9, "optimizer_bytes": 0, "peak_memory_bytes": 10**10}
+    write_recording(tmp_path, (2.0,) * 39, offload=True, machine_devices=1, **sizes)
+    prediction = predict(tmp_path, {"per_node": 8}, workers=[1, 8], mechanism="fsdp")
+    assert list(prediction["memory"]) == pytest.approx([1e10, 1e10])
+    with pytest.raises(spn.DataError, match="offload differs from the recording"):
+        predict(tmp_path, {"offload": False}, mechanism="fsdp")

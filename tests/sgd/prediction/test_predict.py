@@ -67,7 +67,7 @@ def test_from_two_ranks(tmp_path, recorded, params, expected):
 
 
 def test_explanation(tmp_path):
-    options = {"workers": 2, "bandwidth": BANDWIDTH, "params": {"bucket": "40 MB"}}
+    options = {"workers": 2, "bandwidth": BANDWIDTH, "params": {"bucket": "40 MB", "wrapping": 0}}
     prediction = predict(write_job(tmp_path, gap=50), explain=True, **options)
     (breakdown,) = prediction.breakdowns
     parts = {"compute": 0.13, "host and input": 0.05, "waiting": 0, "network": 0.16}
@@ -125,7 +125,9 @@ def test_bandwidth_is_fitted_to_one_run(tmp_path):
         pytest.approx(BANDWIDTH, rel=CALIBRATION_GUARD),
         "fitted",
     )
-    assert prediction["step_time"][0] == pytest.approx(step_time(16), rel=CALIBRATION_GUARD)
+    anchored = step_time(2) + step_time(16, bandwidth=1.25e9) - step_time(2, bandwidth=1.25e9)
+    expected = (step_time(16) * anchored) ** 0.5
+    assert prediction["step_time"][0] == pytest.approx(expected, rel=CALIBRATION_GUARD)
 
 
 def test_an_unidentified_parameter_names_the_missing_run(tmp_path):

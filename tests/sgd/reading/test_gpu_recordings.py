@@ -225,3 +225,29 @@ def test_trace_with_operators_alone(tmp_path, visible, device, warns):
     if device:
         write_recording(tmp_path, device=device)
     assert ("no GPU kernels" in str(spn.read_profile(tmp_path).warnings)) == warns
+
+
+def write_on_device(folder, name):
+    """Write a trace of PyTorch's own profiler, which lists the GPUs of its machine."""
+    folder.mkdir()
+    (file,) = write_job(folder)
+    file.write_text(
+        json.dumps(json.loads(file.read_text()) | {"deviceProperties": [{"name": name}]})
+    )
+    return file
+
+
+def test_a_trace_from_another_device_needs_the_time_of_a_pass(tmp_path):
+    trace = write_on_device(tmp_path / "old", "Tesla V100-SXM2-32GB")
+    options = {"cluster": "h100-efa", "workers": 1, **QUICK}
+    with pytest.raises(spn.DataError, match=r"(?s)traced on Tesla V100.*-p compute=0\.12s"):
+        spn.predict(trace, **options)
+    prediction = spn.predict(trace, params={"compute": "30 ms"}, **options)
+    assert prediction["step_time"][0] == pytest.approx(0.04, rel=0.01)
+
+
+def test_a_run_from_another_device_is_refused(tmp_path):
+    trace = write_on_device(tmp_path / "old", "Tesla V100-SXM2-32GB")
+    run = spn.read_profile(write_on_device(tmp_path / "new", "NVIDIA H200"))
+    with pytest.raises(spn.DataError, match="is from NVIDIA H200, but the model is of Tesla"):
+        spn.predict(trace, measured=run, workers=2, **QUICK)

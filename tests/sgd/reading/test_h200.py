@@ -9,12 +9,13 @@ import pytest
 import spn
 
 FOLDER = Path(__file__).parents[2] / "data/traces/h200"
+EXAMPLES = Path(__file__).parents[3] / "examples"
 TRUTH = [json.loads(x) for x in (FOLDER / "truth.jsonl").read_text(encoding="utf-8").splitlines()]
 
 
 @cache
 def read(name):
-    return spn.read_profile(FOLDER / name)
+    return spn.read_profile((EXAMPLES if name == "gpt2" else FOLDER) / name)
 
 
 def list_runs(name, mechanism):
@@ -38,17 +39,27 @@ def test_profiler_that_slows_a_host_limited_job_for_good():
 
 
 @pytest.mark.heavy
-@pytest.mark.parametrize("name", ["resnet50", "gpt2"])
-def test_ddp_on_an_emulated_link(name):
-    for run in list_runs(name, "all-reduce")[1:]:
+@pytest.mark.parametrize(
+    ("name", "mechanism", "tolerance"),
+    [
+        ("resnet50", "all-reduce", 0.05),
+        ("gpt2", "all-reduce", 0.05),
+        ("llama-1b", "fsdp", 0.1),
+        # Their hosts limit these two. Without its work, they are off by 20 and 58 %.
+        ("resnet18-small", "all-reduce", 0.15),
+        ("bert", "fsdp", 0.15),
+    ],
+)
+def test_emulated_link(name, mechanism, tolerance):
+    for run in list_runs(name, mechanism)[1:]:
         result = spn.predict(
             read(name),
             workers=8,
-            mechanism="all-reduce",
+            mechanism=mechanism,
             bandwidth=f"{run['gbit']}Gbit/s",
             params={"per_node": 1, "contention": 0},
             seed=1,
             explain=False,
         )
         (row,) = result.to_dict()["rows"]
-        assert row["step_time"] == pytest.approx(run["step_s"], rel=0.05)
+        assert row["step_time"] == pytest.approx(run["step_s"], rel=tolerance)

@@ -128,7 +128,7 @@ def test_layers_can_be_given(tmp_path):
     prediction = predict(path := write_log(tmp_path, header=ONE), workers=4, **RING)
     assert prediction["step_time"][0] == pytest.approx(0.65, rel=0.005)
     assert "bucket" not in inputs_of(prediction)
-    params = {"size": "100 MB", "layers": 10, "bucket": "1 MB"}
+    params = {"size": "100 MB", "layers": 10, "bucket": "1 MB", "contention": 0}
     layered = predict(path, workers=4, bandwidth="1 GB/s", params=params)
     assert layered["step_time"][0] == pytest.approx(0.515, rel=0.005)  # the last bucket is exposed
 

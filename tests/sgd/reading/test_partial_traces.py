@@ -137,5 +137,5 @@ def test_efficiency_has_one_baseline(tmp_path, traced, single):
 
 def test_cpu_trace_on_a_gpu_cluster():
     trace = Path(__file__).parents[3] / "examples/plain_trace.json.gz"
-    prediction = spn.predict(trace, cluster="h100-infiniband", workers=1, **QUICK)
-    assert "the trace has no GPU, and h100-infiniband" in str(prediction)
+    with pytest.raises(spn.DataError, match="traced on a CPU, so its speed on the H100"):
+        spn.predict(trace, cluster="h100-infiniband", workers=1, **QUICK)

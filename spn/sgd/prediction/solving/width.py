@@ -13,6 +13,7 @@ from spn.sgd.job.profile import Profile
 from spn.sgd.model.scenario import Results, TrainingPlan
 from spn.sgd.prediction import intervals
 from spn.sgd.prediction.calibration.basis import Basis
+from spn.sgd.prediction.calibration.priors import Prior
 from spn.sgd.prediction.solving.anchoring import find_misfit, follow_runs
 from spn.sgd.prediction.solving.extrapolation import Bounds, explain_bounds
 from spn.sgd.prediction.solving.sensitivity import (
@@ -86,10 +87,14 @@ def explain_width(
         return Width(text)
     if measurement := choose_measurement(basis.calibrated, effects, basis.runs):
         prior, advice = measurement
-        is_usual = prior.name == "scaling_loss" and prior.name not in basis.calibrated.fitted
-        remedy = f"To narrow the interval, {advice}." if is_usual else ""
+        remedy = f"To narrow the interval, {advice}." if _is_usual(basis, prior) else ""
         return Width(describe_measurement(basis.calibrated, prior, advice), remedy)
-    return Width(_name_largest_error(basis, rows, results, effects))
+    return _name_largest_error(basis, rows, results, effects)
+
+
+def _is_usual(basis: Basis, prior: Prior) -> bool:
+    """Return whether an input is as uncertain as for any job."""
+    return prior.name == "scaling_loss" and prior.name not in basis.calibrated.fitted
 
 
 def _blame_few_steps(basis: Basis, results: Results) -> str:
@@ -112,13 +117,13 @@ def _name_largest_error(
     rows: Mapping[TrainingPlan, Row],
     results: Results,
     effects: Mapping[TrainingPlan, Effects],
-) -> str:
-    """Name the largest source of error in the widest interval, or return "" if none is wide."""
+) -> Width:
+    """Name the largest source of error in the widest interval, unless none is wide."""
     rates = {plan: rows[plan].measures["steps"] for plan in results}
     plan = min(rates, key=lambda plan: rates[plan].low / rates[plan].high)
     is_run = any(run.workers == plan.workers for run in basis.runs)
     if not rates[plan].high > WIDE_RATIO * rates[plan].low or (is_run and basis.evidence.worst):
-        return ""
+        return Width()
     _, outcome = follow_runs(basis, plan, results[plan])
     simulated = results[plan].measures["steps"]
     misfit, drift, noise = _list_common_errors(basis, plan, simulated, outcome)
@@ -130,15 +135,20 @@ def _name_largest_error(
     model_limit = "much of a step is communication or waiting, which the model only approximates"
     if outcome.is_contended:
         model_limit = "transfers collide on the server's link in patterns that are hard to predict"
+    extrapolated = "it is extrapolated from smaller jobs"
     # Each source has its half-width, its cause and a remedy.
     sources = [
         (misfit, "the model does not match what was measured", "Check the mechanism and inputs"),
-        (drift, "it is extrapolated from smaller jobs", add_run),
+        (drift, extrapolated, add_run),
         (noise, "the simulation was short", "To narrow it, add --precision 1%"),
         (intervals.Z * intervals.estimate_run_error(outcome), model_limit, real_run),
     ]
+    usual = {extrapolated}
     for prior, effect in effects.get(plan, {}).items():
-        sources.append((effect.mean(), describe_cause(basis.calibrated, prior), add_run))
+        cause = describe_cause(basis.calibrated, prior)
+        sources.append((effect.mean(), cause, add_run))
+        if _is_usual(basis, prior):
+            usual.add(cause)
     if job := _find_limiting_recording(basis, plan):
         cause = "few steps were recorded, given how much they vary"
         error = intervals.recording_error(job, outcome)
@@ -149,4 +159,6 @@ def _name_largest_error(
         cause = "the device often waits for its host, which may catch up during communication"
         sources.append((intervals.hidden_host_time(job, outcome) / 2, cause, add_run))
     _, cause, remedy = max(sources)
-    return f"The interval of {plan.label} is wide mainly because {cause}. {remedy}."
+    text = f"The interval of {plan.label} is wide mainly because {cause}. {remedy}."
+    advice = f"To narrow the interval, time a run near {count(plan.workers, 'worker')} and add it with --measured."
+    return Width(text, advice if cause in usual and not is_run else "")
