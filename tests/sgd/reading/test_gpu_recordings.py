@@ -11,6 +11,7 @@ import pytest
 import spn
 from spn import recorder
 from tests.datasets import find_trace
+from tests.sgd.inputs import QUICK
 from tests.sgd.synthetic import BANDWIDTH, step_time, write_job
 
 TRACE = "rank0.pt.trace.json"

@@ -396,7 +396,9 @@ class Prediction(ResultTable):
             return self.next_measurement
         if self.causes:
             return f"To find the cause, begin with {self.causes[0].test}."
-        if changes and changes[0].gain >= MIN_SHOWN_GAIN:
+        # All changes shorten transfers or waits, so beside this diagnosis they would confuse.
+        only_computes = any(b.describe_bottleneck() == "compute" for b in self.breakdowns[:1])
+        if changes and changes[0].gain >= MIN_SHOWN_GAIN and not only_computes:
             return at_rate + changes[0].advise(self._setup)
         return self._usual_remedy or self.unexplained
 

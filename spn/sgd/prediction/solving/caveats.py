@@ -219,6 +219,7 @@ def _check_mechanism(
     if has_lower_stage and mechanism.is_equivalent(find_mechanism("fsdp")):
         yield ZERO3_CAVEAT
     is_wrapped = Trait.SHARDED_PARAMETERS in mechanism.traits
+    is_wrapped &= configuration.values.get("root_unit") != "true"  # The recorder lists its blocks.
     if is_wrapped and job.has_layers and inputs.settings.layers is None and outcome.load:
         message = (
             f"{name} takes each of {configuration.values.get('layers')} layers as a "

@@ -143,7 +143,7 @@ def _name_largest_error(
         (noise, "the simulation was short", "To narrow it, add --precision 1%"),
         (intervals.Z * intervals.estimate_run_error(outcome), model_limit, real_run),
     ]
-    usual = {extrapolated}
+    usual = {extrapolated} if outcome.is_contended else {extrapolated, model_limit}
     for prior, effect in effects.get(plan, {}).items():
         cause = describe_cause(basis.calibrated, prior)
         sources.append((effect.mean(), cause, add_run))
