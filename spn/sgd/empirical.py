@@ -134,5 +134,7 @@ class WrapperCost(NamedTuple):
 # back. FSDP copies the gradients once, and the gathered parameters in both directions of a pass.
 DDP_COST = WrapperCost(1, 0, 0, gradient_copies=2, weight_copies=0, is_per_pass=False)
 FSDP_COST = WrapperCost(4.8, 57, 2.5, gradient_copies=1, weight_copies=2, is_per_pass=True)
+# The deviation of the logarithm of that work, which depends on the model and on PyTorch's version.
+WRAPPER_ERROR = 0.4
 PROFILER_SLOWDOWN = 2.0  # of a host that launches kernels, from the same script
 MEMORY_BANDWIDTH = 2e12  # bytes/s, unless recorded; that of an A100 with 80 GB

@@ -55,11 +55,11 @@ def test_validate_belongs_only_to_predict(spn):
     assert "No such option" in spn("plan", *job).err
 
 
-def test_memory_is_shown_if_it_is_asked_for_or_large(spn):
+def test_memory_is_shown_if_it_is_asked_for(spn):
     def shows_memory(*options):
         return "Memory per" in spn("predict", "-pcompute=1s", "--workers", "1", *options).out
 
     assert not shows_memory("-psize=1MB")
     assert shows_memory("-psize=1MB", "-pmemory=16GB")
     assert shows_memory("-psize=1MB", "--verbose")
-    assert shows_memory("-psize=10GB")
+    assert not shows_memory("-psize=10GB")  # A lower bound without a capacity says nothing.

@@ -155,7 +155,7 @@ def test_another_batch_than_the_recorded_one_needs_its_time(tmp_path, facts):
 
 def test_the_explanation_names_its_bandwidth():
     prediction = predict(RECORDING, workers=2, bandwidth=["1 Gbps", "100 Mbps"], seed=1)
-    assert "refer to the first bandwidth, 1 Gbit/s" in str(prediction)
+    assert "At 1 Gbit/s: A step of" in str(prediction)
 
 
 def test_cuda_steps_are_timed_on_the_device_without_waiting():

@@ -9,6 +9,7 @@ the parameters and gradients. That costs little while the host is ahead, and all
 the device already waits. `wrap_job` therefore repeats the recorded launches with the added work.
 """
 
+import math
 from functools import lru_cache
 from statistics import fmean
 from typing import NamedTuple
@@ -19,7 +20,7 @@ lazy from scipy.optimize import brentq
 from spn.sgd import empirical
 from spn.sgd.empirical import WrapperCost
 from spn.sgd.job.profile import Profile
-from spn.sgd.job.steps import Launches
+from spn.sgd.job.steps import NS, Launches
 from spn.sgd.job.variation import find_loader
 
 # Within this share of a step, the usual overhead of the profiler counts as confirmed. A busy device
@@ -87,19 +88,24 @@ def _time_device(launches: Launches) -> float:
     return min(seconds, passes + seconds - float(launches.host.sum()))
 
 
+def _scale(steps: list[Launches], host: float, device: float) -> list[Launches]:
+    return [x._replace(host=host * x.host, device=device * x.device) for x in steps]
+
+
+def _time_all(steps: list[Launches]) -> float:
+    return fmean(map(_time_alone, steps))
+
+
 @lru_cache(maxsize=2)
-def _remove_profiler(job: Profile) -> list[Launches]:
+def list_launches(job: Profile) -> list[Launches]:
     """Return the launches of each step as they are without the profiler, or none if unknown."""
     steps = [step.launches for step in job.steps if step.launches]
     if not steps or job.devices > 1 or find_loader(job) or "zero_stage" in job.recording.facts:
         return []
     seconds = job.average(lambda step: step.local)
 
-    def scale(host: float, device: float = 1.0) -> list[Launches]:
-        return [x._replace(host=host * x.host, device=device * x.device) for x in steps]
-
     def compare(factor: float) -> float:
-        return fmean(map(_time_alone, scale(factor))) / seconds - 1
+        return _time_all(_scale(steps, factor, 1.0)) / seconds - 1
 
     factor = 1 / empirical.PROFILER_SLOWDOWN
     if abs(error := compare(factor)) > STEP_TOLERANCE:
@@ -109,17 +115,47 @@ def _remove_profiler(job: Profile) -> list[Launches]:
         elif error < 0:
             factor = limit
     correction = 1 / (1 + compare(factor))
-    return scale(correction * factor, correction)
+    return _scale(steps, correction * factor, correction)
+
+
+def _retime(steps: list[Launches], seconds: float, keeps_host: bool) -> list[Launches]:
+    """Give the steps another duration.
+
+    Another batch changes the kernels, but not their launches, and so `keeps_host`. Otherwise the
+    machine has changed, and its host is taken to have done so by the square root of the factor.
+    """
+    if not keeps_host:
+        steps = _scale(steps, math.sqrt(seconds / _time_all(steps)), 1.0)
+    if (least := _time_all(_scale(steps, 1.0, 0.0))) >= seconds:
+        return _scale(steps, seconds / least, 0.0)
+    most = 2 * seconds / fmean(x.device.sum() for x in steps)
+    factor = brentq(lambda x: _time_all(_scale(steps, 1.0, x)) - seconds, 0.0, most, rtol=1e-4)
+    return _scale(steps, 1.0, factor)
 
 
 @lru_cache(maxsize=64)
-def wrap_job(job: Profile, cost: WrapperCost, units: int, update_share: float) -> Wrapped:
-    """Return what a wrapper with so many `units` changes, if it leaves that share of the update."""
-    steps = _remove_profiler(job)
-    if not steps:
-        return Wrapped()
+def wrap_job(
+    job: Profile,
+    cost: WrapperCost,
+    units: int,
+    update_share: float,
+    *,
+    compute: float | None,
+    has_other_batch: bool,
+    work: float,
+) -> Wrapped:
+    """Return what a wrapper with so many `units` changes, if it leaves that share of the update.
+
+    `compute` replaces the recorded time of a pass, and `work` multiplies the wrapper's launches.
+    """
+    steps = list_launches(job)
+    update = job.average(lambda step: step.update)
+    seconds = job.average(lambda step: step.local)
+    if compute is not None:
+        seconds = max(NS, job.passes * compute + update)
+        steps = _retime(steps, seconds, has_other_batch)
     gaps = np.concatenate([x.host[(x.host > 0) & ~x.waits] for x in steps])
-    launch = gaps[gaps <= MAX_GAP_RATIO * np.median(gaps)].mean()
+    launch = work * gaps[gaps <= MAX_GAP_RATIO * np.median(gaps)].mean()
     tensors = max(len(step.gradient_sizes) for step in job.steps)
     repeats = job.passes if cost.is_per_pass else 1
     in_passes = repeats * launch * (cost.tensor * tensors + cost.unit * units)
@@ -129,16 +165,15 @@ def wrap_job(job: Profile, cost: WrapperCost, units: int, update_share: float) -
     copying = repeats * 2 * copied / rate  # A copy reads and writes.
 
     def wrap(x: Launches) -> Launches:
-        passes, update = (flags / max(1, flags.sum()) for flags in (~x.updates, x.updates))
+        of_passes, of_update = (flags / max(1, flags.sum()) for flags in (~x.updates, x.updates))
         return x._replace(
-            host=x.host + in_passes * passes + in_update * update,
-            device=x.device * np.where(x.updates, update_share, 1) + copying * passes,
+            host=x.host + in_passes * of_passes + in_update * of_update,
+            device=x.device * np.where(x.updates, update_share, 1) + copying * of_passes,
         )
 
     device = fmean(map(_time_device, steps))
     added = fmean(_time_device(wrap(x)) for x in steps) - device
     # The net shortens the whole recorded update, including its waits for the host.
-    saved = (1 - update_share) * job.average(lambda step: step.update)
-    gap_time = job.average(lambda step: step.local) - device
+    saved = (1 - update_share) * update
     host = fmean(x.host.sum() for x in steps)
-    return Wrapped(gap_time, added + saved, host, in_passes + in_update)
+    return Wrapped(seconds - device, added + saved, host, in_passes + in_update)

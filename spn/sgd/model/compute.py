@@ -28,6 +28,8 @@ def _find_missing(inputs: Inputs) -> str:
     terms = inputs.terms
     if not (terms.shape and terms.shape.is_understood):
         return "the config.json of a known architecture"
+    if terms.offload:
+        return "-p offload=false, since the copies from the host cannot be estimated"
     if not terms.hidden_bytes:
         return "-p batch=N -p sequence=N"
     if not (terms.peak_flops or inputs.cluster.peak_flops):

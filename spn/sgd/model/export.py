@@ -35,8 +35,12 @@ from spn.sgd.job.workload import Table
 from spn.sgd.mechanism import Mechanism
 from spn.sgd.model.settings import MEANS
 
-# This value follows from the period and the accumulation, but does not change when they are edited.
-_COMMENTS = {"run_length": "  // predict again for another period or accumulation"}
+# These values follow from others, but do not change when those are edited.
+_COMMENTS = {
+    "run_length": "  // predict again for another period or accumulation",
+    "wrapping": "  // predict again for another compute or accumulation",
+    "launching": "  // predict again for another compute or accumulation",
+}
 # The unit of a column follows from the last word of its title, as in forward_time.
 _COLUMN_UNITS = {"time": "s", "duration": "s", "overhead": "s", "bytes": "B"}
 

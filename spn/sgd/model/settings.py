@@ -29,6 +29,7 @@ CORRECTIONS = {
     "scaling_loss": "share of the computing time that each doubling of the workers adds",
     "fixed_share": "share of a pass that does not shrink with the batch",
     "host_sharing": "share of an update on the host in which the ranks of a node take turns",
+    "wrapper_work": "factor on the estimated work of the host for DDP or FSDP",
 }
 
 
@@ -77,6 +78,7 @@ class Settings:
     scaling_loss: float | None = declare("number in 0..1")
     fixed_share: float | None = declare("number in 0..1")
     host_sharing: float | None = declare("number in 0..1")
+    wrapper_work: float | None = declare("number in 0..100")
     slowdown: tuple[float, ...] = ()  # if it is a list of numbers
     params: Params = field(default_factory=dict)
     redefined: frozenset[str] = frozenset()

@@ -12,7 +12,7 @@ from spn.sgd.job.profile import RECORDED_SIZES
 _TECHNICAL_INPUTS = (
     "algorithm", "sharing", "order", "round_trips", "node_sum", "layers",
     "scaling_loss", "fixed_share", "mechanism", "backend", "prefetch",
-    "first_bucket", "contention", "spread", "delay",
+    "wrapper_work", "first_bucket", "contention", "spread", "delay",
 )  # fmt: skip
 # The same holds for these details of a recording, which `spn trace` lists too.
 _RECORDED_DETAILS = (
@@ -26,7 +26,7 @@ _INPUT_PHRASES = {
     "update 0 s": "no separate optimizer time",
     "no_sync() true": "gradients are exchanged only in the last pass",
     "global_batch grows": "the global batch grows with the workers (-p global_batch=N fixes it)",
-    "wrapping blocks": "FSDP wraps each repeated block",
+    "units blocks": "FSDP wraps each repeated block",
     "overlap true": "communication overlaps computation",
     "overlap false": "communication does not overlap computation",
     "master_weights true": "32-bit master weights",
@@ -44,6 +44,7 @@ _INPUT_LABELS = {
 _VALUE_PHRASES = {
     "compute": "a forward and backward pass takes {}",
     "update": "the optimizer's update takes {}",
+    "wrapper_work": "the host's estimated work for DDP or FSDP has the factor {}",
     "bandwidth": "the network between nodes delivers {}",
     "local_bandwidth": "the links within a node deliver {}",
 }

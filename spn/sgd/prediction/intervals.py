@@ -120,10 +120,13 @@ def estimate_run_error(outcome: Outcome, least: float = MEASUREMENT_ERROR) -> fl
     )
 
 
-def bound_step_time(job: Profile | None, outcome: Outcome, errors: Floats) -> tuple[float, float]:
+def bound_step_time(
+    job: Profile | None, outcome: Outcome, errors: Floats, link_error: float
+) -> tuple[float, float]:
     """Return the ends of a 90 % interval for the step time, in seconds.
 
     `errors` holds further half-widths on a logarithmic scale, towards shorter and longer steps.
+    `link_error` is the part of the first that can raise the capacity of a server's link.
     """
     run_error = estimate_run_error(outcome, RUN_ERROR if job else MEASUREMENT_ERROR)
     shortest = longest = outcome.step_time
@@ -134,7 +137,7 @@ def bound_step_time(job: Profile | None, outcome: Outcome, errors: Floats) -> tu
         shortest, longest = bound_stalls(job, outcome)
     if outcome.is_contended and outcome.load:  # Even the best pattern only fills the link.
         to_capacity = max(0.0, -math.log(outcome.load))
-        widths[0] = min(widths[0], to_capacity + math.hypot(Z * RUN_ERROR, errors[0]))
+        widths[0] = min(widths[0], to_capacity + math.hypot(Z * RUN_ERROR, link_error))
     return shortest * math.exp(-widths[0]), longest * math.exp(widths[1])
 
 

@@ -92,3 +92,20 @@ def test_a_host_that_never_waits_works_during_the_transfers(tmp_path):
 def test_a_traced_wrapper_is_not_added_again(tmp_path):
     trace = write_trace(tmp_path, 0.01, name="FSDP::pre_forward")
     assert predict(trace, "fsdp") == pytest.approx(LAUNCHES * LAUNCH, rel=0.01)
+
+
+def test_a_run_calibrates_the_work_of_the_wrapper(tmp_path):
+    """The run needs 0.6 of the estimated work, which another worker does not change."""
+    added = TENSORS * (FSDP_COST.tensor + FSDP_COST.updated_tensor) + 5 * FSDP_COST.unit
+    seconds = (LAUNCHES + 0.6 * added) * LAUNCH
+    options = {"mechanism": "fsdp", "workers": [1, 8], "bandwidth": 1e15, "measured": {8: seconds}}
+    prediction = spn.predict(write_trace(tmp_path, 0.01), params={"layers": 4}, **options, **QUICK)
+    assert list(prediction["step_time"]) == pytest.approx([LAUNCHES * LAUNCH, seconds], rel=0.03)
+
+
+def test_a_shorter_pass_shortens_the_work_of_the_host(tmp_path):
+    """The host limits the job, so half its step also halves the launches of DDP."""
+    params = {"compute": LAUNCHES * LAUNCH / 2, "contention": 0}
+    trace = write_trace(tmp_path, 0.01)
+    prediction = spn.predict(trace, params=params, workers=8, bandwidth=1e15, **QUICK)
+    assert prediction["step_time"][0] == pytest.approx(predict(trace, "all-reduce") / 2, rel=0.01)

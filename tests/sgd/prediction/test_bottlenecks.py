@@ -208,3 +208,10 @@ def test_a_run_reaches_the_global_batch_with_its_own_batch():
         workers=8, bandwidth="10 Gbit/s", params=job, measured=runs, seed=1, **QUICK
     )
     assert [run.step_time for run, _ in table.runs] == pytest.approx([2, 32 / 25])
+
+
+@pytest.mark.heavy
+def test_the_interval_ends_at_the_capacity_of_a_link():
+    """A link of 10 Gbit/s carries 25 gradients of 50 MB per second, and a run varies by 4 %."""
+    job = {"compute": 0.1, "size": "50 MB", "bandwidth": "10 Gbit/s"}
+    assert get_steps(predict_server({2: 0.19, 4: 0.23}, 64, **job)).high < 1.1 * 25

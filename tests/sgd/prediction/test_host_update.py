@@ -130,3 +130,8 @@ def test_a_recorded_peak_is_not_put_down_to_offloaded_parameters(tmp_path):
     assert list(prediction["memory"]) == pytest.approx([1e10, 1e10])
     with pytest.raises(spn.DataError, match="offload differs from the recording"):
         predict(tmp_path, {"offload": False}, mechanism="fsdp")
+
+
+def test_a_job_with_its_optimizer_on_the_device_is_not_offloaded(tmp_path):
+    with pytest.raises(spn.DataError, match="offload differs from the recording"):
+        predict(write_trace(tmp_path, launch_slowly), JOB | {"offload": True}, mechanism="fsdp")

@@ -169,6 +169,7 @@ def write_pairs(tmp_path, title, labels, ratio):
         ("hidden", "768 1024 768 1024", 2),
         ("name", "resnet resnet bert bert", 1),
         ("name", "gpt-350m gpt-350m gpt-760m gpt-760m", 1),
+        ("hidden_size", "768 768 1024 1024", 1),
         ("Modell", "klein groß klein groß", 1.05),
         ("name", "run-1 run-2 run-3 run-4", 1.3),
         ("State", "fertig fertig abgebrochen fertig", 1),
@@ -188,6 +189,7 @@ def test_runs_of_several_jobs_are_refused(tmp_path, title, labels, ratio):
         ("date", "2026-03-01 2026-03-02 2026-03-01 2026-03-02", 1.3),
         ("job", "job-11 job-12 job-13 job-14", 1.05),
         ("name", "bert_2gpus bert_2gpus bert_8gpus bert_8gpus", 1.05),
+        ("name", "bert_1node bert_1node bert_4nodes bert_4nodes", 1.05),
         ("efficiency", "0.98 0.75 0.8 0.6", 1.3),
         ("precision", "0.91 0.92 0.9 0.93", 1.05),
     ],
@@ -197,7 +199,9 @@ def test_repetitions_are_averaged(tmp_path, title, labels, ratio):
     assert [run.value for run in runs] == pytest.approx([1 + 1 / ratio, 3.2 * (1 + 1 / ratio)])
 
 
-@pytest.mark.parametrize("names", [("resnet", "bert"), ("resnet50", "resnet101")])
+@pytest.mark.parametrize(
+    "names", [("resnet", "bert"), ("resnet50", "resnet101"), ("llama-2", "llama-3")]
+)
 def test_a_name_alone_tells_two_jobs_apart(tmp_path, names):
     path = write(tmp_path, "name,gpus,step_s\n{},1,1\n{},8,1.25".format(*names))
     with pytest.raises(spn.DataError, match="several jobs"):

@@ -20,7 +20,6 @@ from spn.core.arrays import Flags, Floats
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import count
 from spn.experiments.runner import Context
-from spn.sgd.empirical import MEASUREMENT_ERROR
 from spn.sgd.mechanism import Trait
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import (
@@ -290,11 +289,6 @@ class LinearModel:
         shares = np.minimum(1, efficiency * times / self.measured)
         actual = (replace(o, efficiency=x) for o, x in zip(outcomes, shares, strict=True))
         noise = np.array([estimate_run_error(outcome) for outcome in actual])
-        # The net reproduces the log from which it is built, as it does a trace. If the other runs
-        # disagree with that log, they bear its model error besides their own.
-        is_modelled = np.array([run.is_modelled for run in self.runs])
-        if is_modelled.any() and not is_modelled.all():
-            noise = np.where(is_modelled, MEASUREMENT_ERROR, np.hypot(noise, noise[is_modelled]))
         return times, noise, outcomes
 
     def measure_jacobian(self, only: Container[str] | None = None) -> None:

@@ -33,6 +33,7 @@ from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import TrainingPlan, list_parameters
 from spn.sgd.model.settings import CORRECTIONS, Values
 from spn.sgd.model.variants import DEFAULT_BANDWIDTH
+from spn.sgd.model.wrapper import find_wrapper
 from spn.sgd.prediction.intervals import Z, sampling_error
 from spn.sgd.prediction.request.measured import Run
 from spn.sgd.prediction.request.read import ALL
@@ -197,6 +198,7 @@ def list_priors(
         "local_bandwidth": 2,
         "contention": 2,
         "spread": 2,
+        "wrapper_work": 2,
         "scaling_loss": inputs.timed_workers + 1,
     }
     for name, prior in priors.items():
@@ -335,6 +337,9 @@ def _describe_others(
     if needs_host_sharing(inputs):
         prior = describe_share("host_sharing", 1, *empirical.HOST_SHARING)
         yield replace(prior, stated=empirical.HOST_SHARING[0])
+    if any(find_wrapper(job, mechanism) for mechanism in mechanisms):
+        factor = Parameter(name="wrapper_work", kind="number", value=1)
+        yield Prior(factor.name, 1.0, "guessed", 1.0, 0.0, empirical.WRAPPER_ERROR, factor)
     if job is None and "spread" in values and stated.isdisjoint({"spread", "step"}):
         yield describe_share("spread", 1, empirical.SPREAD, empirical.SPREAD_DEVIATION)
     uses_tcp = "sharing" in parameters and parameters["sharing"].word == "tcp"

@@ -27,6 +27,7 @@ from spn.core.result import Estimate, Result
 from spn.experiments.pool import LocalPool
 from spn.experiments.runner import Context
 from spn.lang.overrides import Params, Setting
+from spn.sgd.job.host import list_launches
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.variation import list_loader_waits
 from spn.sgd.mechanism import Trait
@@ -48,7 +49,6 @@ from spn.sgd.prediction.intervals import list_own_times, summarise_result
 from spn.sgd.prediction.report.findings import UNKNOWN, Breakdown
 from spn.simulation.timeline import record_activities, step_transitions
 
-HOST = "host and input"  # the part of a step that includes the work of DDP or FSDP
 # A network whose transfers take practically no time.
 INSTANT = {
     "bandwidth": 1e18,
@@ -185,10 +185,11 @@ def _split_step(
             work |= {"step": f"det({compute:.12g} s)", "apply": "det(0 s)"}
         return time_step(work)
 
-    parts = _split_local_time(inputs.job, local)
+    parts = _split_local_time(inputs.job, local, values.get("compute", 0.0))
     wrapped = local + values.get("wrapping", 0) * values.get("accumulation", 1)
     if (added := min(max(wrapped, values.get("launching", 0)), step_time) - local) > 0:
-        parts[HOST] = parts.get(HOST, 0.0) + added
+        is_sharded = Trait.SHARDED_PARAMETERS in plan.mechanism.traits
+        parts[f"work of {'FSDP' if is_sharded else 'DDP'}"] = added
         local += added
     if lost := min(_find_lost_time(inputs, plan, result), step_time - local):
         parts["scaling loss"] = lost
@@ -222,13 +223,16 @@ def _split_step(
     return parts, _name_bottleneck(largest, plan, values, step_time - network)
 
 
-def _split_local_time(job: Profile | None, local: float) -> dict[str, float]:
+def _split_local_time(job: Profile | None, local: float, compute: float) -> dict[str, float]:
     """Divide a worker's local seconds between its device and its host, in the traced proportion."""
     if job:
         waits = list_loader_waits(job, job.steps).sum()  # The net models the loader separately.
         idle = (sum(s.idle for s in job.steps) - waits) / (sum(s.local for s in job.steps) - waits)
+        recorded = job.average(lambda step: step.local - step.update) / job.passes
+        if list_launches(job) and compute > recorded:  # Longer kernels fill the gaps first.
+            idle = (idle * recorded - (compute - recorded)) / compute
         if idle > 1e-6:  # more than rounding
-            return {"compute": local * (1 - idle), HOST: local * idle}
+            return {"compute": local * (1 - idle), "host and input": local * idle}
     return {"compute": local}
 
 

@@ -29,6 +29,7 @@ from spn.sgd.job.profile import Profile
 from spn.sgd.job.transformer import Transformer
 from spn.sgd.mechanism import Mechanism, MechanismSource, Trait, find_mechanism, is_zero3
 from spn.sgd.model.compute import advise_step_time, estimate_compute
+from spn.sgd.model.host_update import find_host_share
 from spn.sgd.model.inputs import ClusterSource, Inputs, read_inputs
 from spn.sgd.model.scenario import TrainingPlan, read_values
 from spn.sgd.model.settings import CORRECTIONS, SETTINGS, convert_value, split_values
@@ -235,9 +236,7 @@ def read_request(request: Request, sources: Sources, cluster: ClusterSource | No
     inputs = inputs.with_terms(global_batch=convert_global_batch(inputs.terms))
     if not all("accumulation" in mechanism.parameters for mechanism in mechanisms):
         inputs = forget_passes(inputs)
-    if inputs.recording.facts.get("offload", inputs.terms.offload) != inputs.terms.offload:
-        message = "offload differs from the recording, whose times and memory depend on it"
-        raise make_job_error(message, help="record the job with that setting")
+    _require_recorded_offload(inputs)
     if "compute" not in request.params:
         require_logged_size(inputs.job)
         _require_recorded_batch(inputs)
@@ -252,6 +251,18 @@ def read_request(request: Request, sources: Sources, cluster: ClusterSource | No
     inputs = check_logged_memory(inputs, (mechanisms or [find_default_mechanism(inputs.job)])[0])
     is_timed = bool(inputs.job or request.params.keys() & {"compute", "step"})
     return _estimate_missing_time(inputs, mechanisms, is_timed)
+
+
+def _require_recorded_offload(inputs: Inputs) -> None:
+    """Refuse to move the parameters of a traced job between its device and its host."""
+    job = inputs.job
+    given = inputs.given_terms.offload
+    if job is None or given is None or not job.steps[0].on_device:
+        return
+    # An optimizer on the device needs the parameters there.
+    if job.recording.facts.get("offload", given and bool(find_host_share(job))) != given:
+        message = "offload differs from the recording, whose times and memory depend on it"
+        raise make_job_error(message, help="record the job with that setting")
 
 
 def _require_recorded_batch(inputs: Inputs) -> None:

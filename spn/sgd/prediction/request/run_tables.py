@@ -5,6 +5,7 @@ cells. `measured` turns rows into runs. docs/how-to/runs.md describes the format
 """
 
 import difflib
+import math
 import os
 import re
 from collections import defaultdict
@@ -46,8 +47,10 @@ from spn.traces.tables.sheet import Sheet
 # different jobs, or that a run failed.
 _CONSTANT = re.compile(
     r"(.+ )?(model|arch|architecture|workload|benchmark|dataset|precision|status|state)( name)?|"
-    r"(gpu|accelerator)( type| name)?|seq(uence)? len(gth)?"
+    r"(gpu|accelerator)( type| name)?|seq(uence)? len(gth)?|(hidden|image) size|zero stage|"
+    r"(n |num )?(params|parameters)"
 )
+_NUMBERED = re.compile(r"(run|job|exp(eriment)?|trial)?[\W_]*\d+")
 MAX_REPETITION_RATIO = 1.15  # a judgement: repetitions of one job rarely differ by more
 # "8=0.9s" or "fsdp:8=72000tokens/s"
 _ASSIGNED = re.compile(r"(?:(?P<mechanism>[^=:]+):)?\s*(?P<workers>\d+)\s*[=:]\s*(?P<value>.+)")
@@ -205,24 +208,20 @@ def _require_one_job(series: Series, settings: list[Row], speeds: list[Row]) -> 
 def _name_jobs(labels: list[str], settings: list[Row]) -> bool:
     """Return whether labels differ in more than a running number, or the settings of their rows.
 
-    "run-1" and "run-2" do not, and neither do "bert_1gpu" and "bert_8gpus" beside 1 and 8 workers.
+    "run-1" and "run-2" do not, and neither do "bert_1node" and "bert_2nodes" beside 8 and 16 workers.
     """
     rows = [(label, row) for label, row in zip(labels, settings, strict=True) if label]
-    stems = set()
-    for label, row in rows:
-        own = {
-            f"{cell:g}" if isinstance(cell, float) else str(cell).casefold()
-            for cell in row.values()
-        }
-        parts = re.findall(r"\d+|[^\W\d_]+", label)
-        stems.add(tuple(part.removesuffix("s") for part in parts if part not in own))
-    if len(stems) == 1:
+    if all(_NUMBERED.fullmatch(label) for label, _ in rows):
         return False
-    if len({re.sub(r"\d+", "", label) for label, _ in rows}) > 1:
-        return True
-    # A counter has another value in each row, and few gaps, unlike the sizes of two models.
-    numbers = {int("".join(re.findall(r"\d", label))[-18:] or 0) for label, _ in rows}
-    return len(numbers) < len(rows) or max(numbers) - min(numbers) >= 2 * len(rows)
+    names, sizes = set(), set()
+    for label, row in rows:
+        own = {f"{x:g}" if isinstance(x, float) else str(x).casefold() for x in row.values()}
+        parts = re.findall(r"\d{1,18}|[^\W\d_]+", label)
+        words = tuple(x.removesuffix("s") for x in parts if not (x.isdecimal() or x in own))
+        numbers = [int(x) for x in parts if x.isdecimal()]
+        names.add((words, *(n for n in numbers if str(n) not in own)))
+        sizes.add((words, round(math.prod(map(float, numbers)) / max(1, row["workers"]), 9)))
+    return len(names) > 1 and len(sizes) > 1
 
 
 def _compare_labels(labels: list[str], settings: list[Row], speeds: list[Row]) -> Iterator[float]:

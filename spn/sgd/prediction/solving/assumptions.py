@@ -474,7 +474,7 @@ def _describe_layers(
         return
     if configuration.values.get("root_unit") == "true":
         note = "all other parameters form the root unit; -p layers=N ignores the blocks"
-        yield Assumption("wrapping", "blocks", "blocks", "assumed", note)
+        yield Assumption("units", "blocks", "blocks", "assumed", note)
     elif not job.has_layers:
         yield Assumption("layers", layers, str(layers), "assumed", "the recording shows none")
     elif layers < tensors:

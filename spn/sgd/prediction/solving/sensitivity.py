@@ -44,6 +44,7 @@ _CAUSES = {
     "local_bandwidth": "the links within a node may deliver anything from {}",
     "compute": "a forward and backward pass may take {}",
     "update": "the optimizer's update may take {}",
+    "wrapper_work": "the host may need {} times the estimated time for the work of DDP or FSDP",
 }
 _SHARE_CAUSES = {
     "scaling_loss": (

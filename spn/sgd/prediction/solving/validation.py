@@ -42,7 +42,8 @@ def read_held_out(
     mechanisms = list(dict.fromkeys(plan.mechanism for plan in plans))
     runs, warnings = read_runs(source, mechanisms, list_declared(mechanisms), inputs, held_out=True)
     for run in runs:
-        if run in calibration_runs:
+        plain = replace(run, plan=run.plain_plan) if has_same_values(inputs, run) else run
+        if run in calibration_runs or plain in calibration_runs:
             message = (
                 f"the run of {run.plan.label} is used for "
                 "calibration, so it cannot also validate the prediction"

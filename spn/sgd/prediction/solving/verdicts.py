@@ -89,7 +89,8 @@ def describe_memory(inputs: Inputs, plan: TrainingPlan, memory: Memory, capacity
     for title, parts in (peaks | {"update": memory.update}).items():
         total = format_memory(sum(parts.values()))
         listed = list_parts({labels.get(name, name): size for name, size in parts.items()})
-        lines.append(f"The {title} of {plan.mechanism} holds {total}: {listed}.")
+        if listed:
+            lines.append(f"The {title} of {plan.mechanism} holds {total}: {listed}.")
     return "\n".join(lines)
 
 

@@ -52,7 +52,11 @@ def find_interval(
     """
     common = math.hypot(*_list_common_errors(basis, plan, simulated, outcome))
     errors = np.linalg.norm([np.full(2, common), *effects.values()], axis=0)
-    return intervals.bound_step_time(_find_limiting_recording(basis, plan), outcome, errors)
+    # The model's errors cannot raise the capacity of a link, unless a run has exceeded it.
+    exceeds_link = any(run.value * outcome.load > simulated.value for run in basis.runs)
+    link_error = errors[0] if exceeds_link else math.hypot(*(x[0] for x in effects.values()))
+    job = _find_limiting_recording(basis, plan)
+    return intervals.bound_step_time(job, outcome, errors, link_error)
 
 
 def _list_common_errors(
