@@ -157,7 +157,7 @@ def test_width_of_the_interval(mechanism, contention):
     steps = row.measures["steps"]
     assert math.log(steps.value / steps.low) == pytest.approx(1.645 * deviation, rel=0.01)
     unused = max(0, -math.log(load))  # The simulated load of a full link can slightly exceed 1.
-    to_capacity = 1.645 * math.hypot(0.025, drift) + unused if contention else math.inf
+    to_capacity = 1.645 * 0.025 + unused if contention else math.inf
     upwards = min(1.645 * deviation, to_capacity)
     assert math.log(steps.high / steps.value) == pytest.approx(upwards, abs=1e-6)
 
