@@ -17,6 +17,7 @@ import numpy as np
 import spn
 from tests.sgd.inputs import read_values
 from tests.validation import (
+    emulated,
     first_estimate,
     gpu,
     memory,
@@ -212,6 +213,7 @@ SECTIONS["slow_links"] = slow_links
 SECTIONS["scaling"] = lambda: table(scaling.TITLES, scaling.tabulate())
 SECTIONS["unseen"] = lambda: table(*unseen.tabulate())
 SECTIONS["gpu"] = lambda: table(*gpu.tabulate(gpu.score_pairs(), ["mean + ring", "median + ring"]))
+SECTIONS["emulated"] = lambda: table(emulated.TITLES, emulated.tabulate())
 SECTIONS["pipelines"] = lambda: table(*gpu.tabulate(gpu.score_pipelines(), ["formula"]))
 SECTIONS["collectives"] = lambda: table(
     *gpu.score_collectives(published.DATA / "nccl_allreduce_gh200.csv")

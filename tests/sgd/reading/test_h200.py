@@ -1,25 +1,8 @@
 """Recordings of an H200 against the steps and peaks that were measured without the recorder."""
 
-import json
-from functools import cache
-from pathlib import Path
-
 import pytest
 
-import spn
-
-FOLDER = Path(__file__).parents[2] / "data/traces/h200"
-EXAMPLES = Path(__file__).parents[3] / "examples"
-TRUTH = [json.loads(x) for x in (FOLDER / "truth.jsonl").read_text(encoding="utf-8").splitlines()]
-
-
-@cache
-def read(name):
-    return spn.read_profile((EXAMPLES if name == "gpt2" else FOLDER) / name)
-
-
-def list_runs(name, mechanism):
-    return [run for run in TRUTH if (run["name"], run["mechanism"]) == (name, mechanism)]
+from tests.validation.emulated import list_runs, predict, read
 
 
 @pytest.mark.heavy
@@ -52,14 +35,4 @@ def test_profiler_that_slows_a_host_limited_job_for_good():
 )
 def test_emulated_link(name, mechanism, tolerance):
     for run in list_runs(name, mechanism)[1:]:
-        result = spn.predict(
-            read(name),
-            workers=8,
-            mechanism=mechanism,
-            bandwidth=f"{run['gbit']}Gbit/s",
-            params={"per_node": 1, "contention": 0},
-            seed=1,
-            explain=False,
-        )
-        (row,) = result.to_dict()["rows"]
-        assert row["step_time"] == pytest.approx(run["step_s"], rel=tolerance)
+        assert predict(run)["step_time"].value == pytest.approx(run["step_s"], rel=tolerance)
