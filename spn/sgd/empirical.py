@@ -130,8 +130,10 @@ class WrapperCost(NamedTuple):
     is_per_pass: bool
 
 
-# The launches are from tests/validation/wrapper_job.py. DDP copies each gradient into its bucket and
-# back. FSDP copies the gradients once, and the gathered parameters in both directions of a pass.
+# DDP copies each gradient into its bucket and back. FSDP copies the gradients once, and the gathered
+# parameters in both directions of a pass. FSDP's launches are from tests/validation/wrapper_job.py on
+# a CPU. DDP's are a judgement between the 0.3 of that run, which launches no kernel, and its two
+# copies. The jobs of the validation were in view.
 DDP_COST = WrapperCost(1, 0, 0, gradient_copies=2, weight_copies=0, is_per_pass=False)
 FSDP_COST = WrapperCost(4.8, 57, 2.5, gradient_copies=1, weight_copies=2, is_per_pass=True)
 # The deviation of the logarithm of that work, which depends on the model and on PyTorch's version.
