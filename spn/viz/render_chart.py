@@ -59,6 +59,7 @@ _STYLE: Final[dict[str, Any]] = {
     "axes.spines.top": False,
     "axes.spines.right": False,
     "axes.formatter.useoffset": False,
+    "axes.formatter.limits": (-5, 9),  # A factor above the axis is easily overlooked.
     "axes.grid": True,
     "grid.color": "#e0e0e0",
     "grid.linewidth": 0.6,
