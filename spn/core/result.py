@@ -39,10 +39,10 @@ MIN_SHORTFALL = 1e-9  # A value that is closer to 1 may differ from it only by a
 ROUGH_DIGITS = 3  # of ratios and other values that are rounded on purpose
 WIDE_INTERVAL = 0.05  # half-width, relative to the value, from which a note gives the reason
 MAX_REASON = 70  # characters in the table of properties
+ROUNDED_ZERO = 1e-9  # A share that is computed as 1 - a / b may be this large although a equals b.
 # The default absolute half-width of probabilities, utilisations and mean token counts, by
 # judgement. Without it, P(#q >= 4) = 0.0001 in a queue at load 0.1 would run for long: ten
 # million firings give only ± 5 %.
-ROUNDED_ZERO = 1e-9  # A share that is computed as 1 - a / b may be this large although a equals b.
 NEAR_ZERO = 0.001
 
 
@@ -593,7 +593,8 @@ class Result(Tabular):
             elif runs := options.get("replications"):
                 reason = f"there were only {runs} runs; raise --replications"
             elif (e.half_width or 0.0) <= (target := options.get("absolute") or NEAR_ZERO):
-                reason = f"± {number(target)} counts as precise enough for a small value; `--precision 1%` sets a relative target instead"
+                width = f"± {number(target)}" if options.get("absolute") else "that"
+                reason = f"{width} counts as precise enough for a small value; `--precision 1%` sets a relative target instead"
             else:
                 continue
             by_reason.setdefault(reason, []).append(name)

@@ -21,18 +21,20 @@ from cython import (
 from cython.cimports.libc.stdint import int64_t
 from cython.cimports.libc.string import memcpy
 from cython.cimports.spn.kernels.common import Index
-from cython.cimports.spn.kernels.state import Simulation
+from cython.cimports.spn.kernels.state import Integral, Simulation
 from cython.cimports.spn.kernels.tables import (
     CELL_BITS,
     FIRST_OCTAVE,
     MAX_HAZARD_CLOCKS,
     OCTAVES,
+    POOL_UPDATES,
     Cell,
     Hazard,
     Source,
 )
 
 from spn.kernels.clock_pool import clocks_of, count_running
+from spn.kernels.expressions import evaluate
 from spn.kernels.rewards import integral_at
 
 
@@ -100,6 +102,10 @@ def record_firing(sim: pointer[Simulation], t: Index) -> void:
         add_weighted(sim, source, source.count)
     for i in range(source.hazards.begin, source.hazards.end):
         hazard = sim.net.hazards + i
+        if hazard.repair >= 0:
+            weight = sim.rewards[hazard.weight].value
+            sim.controls[hazard.total] += weight * time_left(sim, hazard.repair)
+            continue
         work: double = sim.expired.work
         if sim.net.transitions[t].single_clock:
             work = sim.sources[t].work * sim.net.transitions[t].factor * sim.net.ticks
@@ -117,6 +123,9 @@ def record_hazards(sim: pointer[Simulation], time: double) -> void:
     step: double = (time - sim.state.time) * sim.net.ticks
     for i in range(sim.net.n_hazards):
         hazard = sim.net.hazards + i
+        if hazard.repair >= 0:
+            record_repair(sim, hazard, time - sim.state.time)
+            continue
         weight = weigh_hazard(sim, hazard)
         if weight == 0.0:
             continue
@@ -132,6 +141,48 @@ def record_hazards(sim: pointer[Simulation], time: double) -> void:
             age = work - (sim.queue.events[sim.queue.positions[t] - 1].due.high - start)
             total = hazard_at(sim, hazard, age + step) - hazard_at(sim, hazard, age)
         sim.controls[hazard.total] -= weight * total
+
+
+@cfunc
+@inline
+@nogil
+@exceptval(check=False)
+def time_left(sim: pointer[Simulation], t: Index) -> double:
+    """Return the seconds until the earliest clock of ``t`` expires, or 0 if it has none queued."""
+    if sim.queue.positions[t] == 0:
+        return 0.0
+    return sim.queue.events[sim.queue.positions[t] - 1].due.high / sim.net.ticks - sim.state.time
+
+
+@cfunc
+@inline
+@nogil
+@exceptval(check=False)
+def record_repair(sim: pointer[Simulation], hazard: pointer[Hazard], seconds: double) -> void:
+    """Subtract the rate of a failure times the remaining repair, integrated over the next seconds."""
+    if sim.queue.positions[hazard.repair] > 0:
+        rate: double = sim.sources[hazard.transition].rate * sim.rewards[hazard.weight].value
+        sim.controls[hazard.total] -= rate * seconds * (time_left(sim, hazard.repair) - seconds / 2)
+
+
+@cfunc
+@nogil
+@exceptval(check=False)
+def update_pools(sim: pointer[Simulation]) -> void:
+    """Renew the weights that add up the clocks of a pool. Doing so at every event would be slow."""
+    now: double = sim.state.time
+    for k in range(sim.net.size.rewards - sim.net.n_pools, sim.net.size.rewards):
+        t = sim.net.rewards[k].subject
+        rate: double = sim.net.sources[t].inverse_mean / sim.net.transitions[t].factor
+        if (now - sim.rewards[k].since) * rate * POOL_UPDATES < 1.0:
+            continue
+        clocks = clocks_of(sim, t).running
+        due: double = 0.0
+        for slot in range(count_running(sim, t)):
+            due += clocks[slot].due.high
+        work: double = rate * (due / sim.net.ticks - count_running(sim, t) * now)
+        excess: double = work + evaluate(address(sim.context), sim.net.rewards[k].program)
+        sim.rewards[k] = Integral(max(excess, 0.0), now, integral_at(sim.rewards[k], now))
 
 
 @cfunc

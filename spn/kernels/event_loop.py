@@ -27,7 +27,7 @@ from cython.cimports.spn.kernels.tables import RewardType
 from spn.kernels.clock_owners import interrupt_clocks, update_timed
 from spn.kernels.clock_pool import report_clocks
 from spn.kernels.clocks import expire_clock, next_expired, restore_ties
-from spn.kernels.controls import record_firing, record_hazards
+from spn.kernels.controls import record_firing, record_hazards, update_pools
 from spn.kernels.direct_method import choose_by_rate, draw_next_time, update_rate
 from spn.kernels.event_queue import heap_discard
 from spn.kernels.firing import move_tokens
@@ -149,6 +149,8 @@ def advance_time(sim: pointer[Simulation], horizon: double) -> bint:
         time = sim.queue.events[0].due.high / sim.net.ticks
         if sim.net.n_hazards > 0 and sim.state.has_controls and sim.state.time < horizon:
             record_hazards(sim, min(time, horizon))
+        if sim.net.n_pools > 0 and sim.state.has_controls:
+            update_pools(sim)
     else:
         absorbed = True
     if absorbed or time > horizon:

@@ -87,6 +87,7 @@ def load_controls(arena: Arena, controls: Any, net: pointer[Net]) -> void:
     net.n_controls = controls.n_controls
     net.n_measured = controls.n_measured
     net.n_hazards = len(controls.hazards)
+    net.n_pools = controls.n_pools
     load_table(arena, controls.sources, address(net.sources))
     load_table(arena, controls.terms, address(net.terms))
     load_table(arena, controls.hazards, address(net.hazards))

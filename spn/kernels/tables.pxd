@@ -22,7 +22,7 @@ cpdef enum ArcType:  # in the order of evaluation
     INPUT, TEST, INHIBITOR, FLUSH, OUTPUT
 
 cpdef enum RewardType:
-    TIME_AVERAGE, RUNNING_CLOCKS, LINK_RATE, FIRING_COUNT, IMPULSE
+    TIME_AVERAGE, RUNNING_CLOCKS, LINK_RATE, FIRING_COUNT, IMPULSE, EXCESS_WORK
 
 cdef struct Span:  # a slice of the table with the field's name, or else of Net.indices
     int begin
@@ -205,6 +205,7 @@ cpdef enum HazardGrid:  # The cells divide each octave of age / mean equally.
 
 cdef enum:
     MAX_HAZARD_CLOCKS = 64
+    POOL_UPDATES = 16  # of its remaining work, during a mean delay
 
 cdef struct Source:
     double count
@@ -225,6 +226,7 @@ cdef struct Hazard:
     int weight
     int total
     int first_cell
+    int repair  # the transition whose remaining time is a further weight, or -1
     double scale  # per tick
 
 cdef struct Cell:  # the cumulative hazard as a polynomial in the fraction of the cell
@@ -269,6 +271,7 @@ cdef struct Net:
     Component* components
     Reward* rewards
     int n_controls, n_hazards
+    int n_pools  # the last rewards, which have the type EXCESS_WORK
     int n_measured  # The later rewards are only the weights of controls.
     Source* sources  # by transition, if there are controls
     Term* terms

@@ -111,7 +111,7 @@ def simulate(  # noqa: PLR0913 (one keyword for each option)
         ``Result.provenance``.
     precision : float, optional
         Target half-width relative to the value. If neither this nor `absolute` is given it is 0.01,
-        and 0.001 absolute is also enough for probabilities, utilisations and mean token counts.
+        and wider for small shares and extreme quantiles; see docs/theory/simulation.md.
     absolute : float, optional
         Target half-width in base units, such as seconds. Meeting either target is enough.
     precise_for : sequence of str, optional

@@ -10,6 +10,7 @@ import os
 
 import numpy as np
 import pytest
+from scipy.stats import lognorm
 
 import spn
 
@@ -54,6 +55,26 @@ def count_jobs_at(time):
     return present.mean()
 
 
+def find_early_percentile():
+    """Return the 95th percentile of the stays that begin in the first 100 s of an M/M/1 queue, to 0.1 %."""
+    rng = np.random.default_rng(1)
+    runs = 600_000
+    arrival, departure = np.zeros((2, runs))
+    stays = []
+    while arrival.min() < 100:
+        arrival += rng.exponential(1 / 0.8, runs)
+        departure = np.maximum(arrival, departure) + rng.exponential(1, runs)
+        stays.append((departure - arrival)[arrival < 100].astype(np.float32))
+    return float(np.quantile(np.concatenate(stays), 0.95))
+
+
+def find_outage(rate):
+    """Return the unavailability of a pair with one repairer, by the renewal-reward theorem."""
+    spared = lognorm(math.log(2) ** 0.5, scale=0.5**0.5).expect(lambda x: math.exp(-rate * x))
+    return (1 - (1 - spared) / rate) / (1 + spared / (2 * rate))
+
+
+LONG_DECAY = 0.7 * math.exp(-0.3 * 18)
 WAITS = erlang_c(10, 8.5)
 DECAY = 0.9 * math.exp(-0.1 * 5)
 # the model, the true value or None for that of an exact method, and the precision
@@ -161,6 +182,52 @@ LIGHT = {
         measure x = P(time until (#up == 0 or #fire > 0) <= 9000)""",
         None,
         0.05,
+    ),
+    "outage of a pair": (
+        """place up = 2, down  timed fail : up -> down ~ exp(rate = 0.004) servers inf
+        timed fix : down -> up ~ lognormal(mean = 1, cv = 1) servers 1  measure x = P(#up == 0)""",
+        find_outage(0.004),
+        0.01,
+    ),
+    "pool": (
+        f"""{POISSON.format(22.5)} timed s : q -> ~ erlang(2, mean = 1) servers 25
+        measure x = E(max(#q - 25, 0))""",
+        None,
+        0.02,
+    ),
+    "long line": (
+        """place q[i in 1..12]  timed a : -> q[1] ~ exp(rate = 0.85)
+        for i in 1..11 { timed s[i] : q[i] -> q[i + 1] ~ exp(mean = 1) servers 1 }
+        timed leave : q[12] -> ~ exp(mean = 1) servers 1  measure x = sum(E(#q[i]) for i in 1..12)""",
+        12 * 0.85 / 0.15,
+        0.02,
+    ),
+    # These four have the default targets.
+    "percentile of a day": (
+        f"""{POISSON.format(0.8)} timed s : q -> ~ exp(mean = 1) servers 1
+        measure x = quantile(0.95, time from arrive to s) over 0..100""",
+        find_early_percentile,
+        None,
+    ),
+    "high percentile": (
+        f"""{POISSON.format(0.9)} timed s : q -> ~ exp(mean = 1) servers 1
+        measure x = quantile(0.99, time from arrive to s)""",
+        math.log(100) / 0.1,
+        None,
+    ),
+    "percentile of a count": (
+        f"{POISSON.format(0.9)} timed s : q -> ~ exp(mean = 1) servers 1  measure x = quantile(0.99, #q)",
+        math.ceil(math.log(0.01) / math.log(0.9)) - 1,
+        None,
+    ),
+    "rare deadline": (  # Barrer's formula
+        f"""{POISSON.format(0.7)} place idle = 1, busy  immediate start : q, idle -> busy
+        timed end : busy -> idle ~ exp(mean = 1)  timed quit : q -> ~ det(18) servers inf
+        measure x = throughput(quit) / throughput(arrive)""".replace(
+            "place q ", "place q order fifo "
+        ),
+        0.3 * LONG_DECAY / (1 - 0.7 * LONG_DECAY),
+        None,
     ),
     "early failure": (f"{DISKS} measure x = P(time until #down >= 2 <= 500)", None, 0.02),
 }

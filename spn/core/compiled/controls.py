@@ -1,6 +1,7 @@
 """The control variates that a simulation accumulates; see :mod:`spn.simulation.estimators.controls`."""
 
 from collections.abc import Mapping, Sequence
+from dataclasses import field
 from typing import Any
 
 import numpy as np
@@ -10,7 +11,17 @@ from spn.core.expr.nodes import Node
 from spn.core.immutable import immutable
 from spn.core.measure import Reward, TimeAverage
 
-type Term = tuple[Node, int]  # a weight, and the total that it belongs to
+
+@immutable()
+class ExcessWork:
+    """The remaining time of a transition's clocks in mean delays, plus an offset, if that is positive."""
+
+    transition: str
+    offset: Node
+
+
+type Weight = Node | ExcessWork
+type Term = tuple[Weight, int]  # a weight, and the total that it belongs to
 
 
 @immutable(kw_only=True, eq=False)
@@ -37,6 +48,8 @@ class Source:
         The table of that hazard, with the rows ``start, linear, quadratic, is_used``.
     scale : float
         The factor from the age of a clock, in seconds, to the argument of that table.
+    repairs : mapping of int to Term
+        For an exponential transition, totals that are also weighted by the remaining time of another.
     """
 
     total: int = -1
@@ -49,6 +62,7 @@ class Source:
     hazard: Term | None = None
     cells: Floats | None = None
     scale: float = 0.0
+    repairs: Mapping[int, Term] = field(default_factory=dict)
 
 
 @immutable(eq=False)
@@ -58,10 +72,17 @@ class Controls:
     sources: Mapping[int, Source]
     matrix: Floats
 
-    def list_weights(self) -> list[Reward]:
+    def list_weights(self) -> list[Reward | ExcessWork]:
         """Return the distinct weights as rewards, whose values and integrals the kernel keeps."""
-        terms = (x for s in self.sources.values() for x in (*s.terms, s.hazard) if x is not None)
-        return list(dict.fromkeys(TimeAverage(weight) for weight, _ in terms))
+        terms = (
+            x for s in self.sources.values() for x in (*s.terms, s.hazard, *s.repairs.values())
+        )
+        weights = dict.fromkeys(_to_reward(term[0]) for term in terms if term is not None)
+        return sorted(weights, key=lambda x: isinstance(x, ExcessWork))
+
+
+def _to_reward(weight: Weight) -> Reward | ExcessWork:
+    return weight if isinstance(weight, ExcessWork) else TimeAverage(weight)
 
 
 class ControlTables:
@@ -70,13 +91,14 @@ class ControlTables:
     def __init__(
         self,
         controls: Controls,
-        rewards: Sequence[Reward],
+        rewards: Sequence[Reward | ExcessWork],
         n_measured: int,
         n_transitions: int,
         ticks: int,
     ) -> None:
         self.n_controls = len(controls.matrix)
         self.n_measured = n_measured
+        self.n_pools = sum(isinstance(x, ExcessWork) for x in rewards)
         self.sources: list[dict[str, Any]] = []
         self.terms: list[dict[str, Any]] = []
         self.hazards: list[dict[str, Any]] = []
@@ -95,7 +117,10 @@ class ControlTables:
         if source.hazard is not None and source.cells is not None:
             first_cell = self._tables.index(id(source.cells)) * len(source.cells)
             table = {"transition": t, "first_cell": first_cell, "scale": source.scale / ticks}
-            self.hazards.append(self._encode_term(source.hazard) | table)
+            self.hazards.append(self._encode_term(source.hazard) | table | {"repair": -1})
+        for repair, term in source.repairs.items():
+            link = {"transition": t, "first_cell": 0, "scale": 0.0, "repair": repair}
+            self.hazards.append(self._encode_term(term) | link)
         names = ("total", "count", "rate", "inverse_mean", "variance", "square")
         self.sources.append(
             {name: getattr(source, name) for name in names}
@@ -107,4 +132,4 @@ class ControlTables:
 
     def _encode_term(self, term: Term) -> dict[str, Any]:
         weight, total = term
-        return {"weight": self._index[TimeAverage(weight)], "total": total}
+        return {"weight": self._index[_to_reward(weight)], "total": total}

@@ -15,6 +15,7 @@ from spn.core.compiled.clocks import (
     is_positive_constant,
     latency,
 )
+from spn.core.compiled.controls import ExcessWork
 from spn.core.compiled.dependency import (
     ONE_TOKEN,
     UNLIMITED,
@@ -104,7 +105,7 @@ class Tables:
     def __init__(
         self,
         net: Net,
-        rewards: Sequence[Reward],
+        rewards: Sequence[Reward | ExcessWork],
         groups: Sequence[SpeedGroup],
         clockwork: Clockwork,
         token_places: Sequence[ClockedPlace],
@@ -349,7 +350,7 @@ class Tables:
                 }
             )
 
-    def _add_rewards(self, rewards: Sequence[Reward]) -> None:
+    def _add_rewards(self, rewards: Sequence[Reward | ExcessWork]) -> None:
         self.rewards: list[Record] = []
         impulses: dict[int, list[int]] = defaultdict(list)
         for index, reward in enumerate(rewards):
@@ -366,6 +367,8 @@ class Tables:
                 case FiringRate(transition=name, value=value):
                     row = RewardType.IMPULSE, self._transitions[name], self._programs.add(value)
                     impulses[self._transitions[name]].append(index)
+                case ExcessWork(transition=name, offset=value):
+                    row = RewardType.EXCESS_WORK, self._transitions[name], self._programs.add(value)
                 case _:
                     raise TypeError(f"not a reward: {reward!r}")
             self.rewards.append(dict(zip(("type", "subject", "program"), row, strict=True)))

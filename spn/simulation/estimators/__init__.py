@@ -11,6 +11,7 @@ The sequential procedure::
     base               its steps: sample, estimate, diagnose, decide
     estimands          the measures as functions of the rewards
     constants          the error of rewards that never varied
+    targets            the default half-widths, by the kind of measure
     assessment         the latest intervals and problems, compared with the target
     checks             the order in which a sample is searched for problems
     convergence/       problems that show in the firings and token counts of the net

@@ -10,29 +10,14 @@ import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
-from spn.core.expr.deficit import deficit
-from spn.core.expr.dimensions import NUMBER
-from spn.core.expr.nodes import COMPARISONS, LOGICAL, Node
 from spn.core.formatting import estimate, number
-from spn.core.measure import (
-    AppliedShare,
-    Average,
-    Delay,
-    Discarded,
-    Horizon,
-    Measure,
-    Passage,
-    Reward,
-    Staleness,
-    Utilisation,
-    atoms,
-    reads_age,
-)
+from spn.core.measure import Measure, Reward, atoms
 from spn.core.note import NoteKind
 from spn.core.result import NEAR_ZERO, NOT_CONVERGED, Estimate
 from spn.simulation.estimators.convergence.facts import LONG_RUN, Problem, Severity
 from spn.simulation.estimators.intervals import Interval
 from spn.simulation.estimators.quantiles import QuantileInterval, confirm_single_value
+from spn.simulation.estimators.targets import DefaultTarget, is_fraction
 from spn.simulation.estimators.value_ranges import MIN_EFFORT
 from spn.simulation.options import SimulationOptions
 
@@ -46,21 +31,6 @@ MARGIN = 1.1
 # The most that a sample grows in one step, by judgement. A plan rests on the variance of the
 # smaller sample, which can be far too large.
 MAX_GROWTH = 4.0
-
-
-def _is_fraction(atom: Node, *, means: bool = True) -> bool:
-    """Return whether an atom is a probability, a utilisation or, with `means`, any ``E(…)``."""
-    if isinstance(atom, Horizon):
-        return not atom.total and _is_fraction(atom.measure, means=means)
-    if isinstance(atom, Staleness) and reads_age(atom.value):  # A time is no fraction.
-        return getattr(atom.value, "op", None) in (*COMPARISONS, *LOGICAL)
-    if isinstance(atom, Average | Staleness):
-        return means or deficit(atom.value) is not None
-    if isinstance(atom, Passage):
-        return atom.is_probability
-    return isinstance(atom, Utilisation | Discarded | AppliedShare) or (
-        isinstance(atom, Delay) and atom.within is not None
-    )
 
 
 class Assessment:
@@ -100,13 +70,9 @@ class Assessment:
         self.unseen: dict[str, tuple[Reward, ...]] = {}
         self.effort = 0
         self.probabilities = {
-            m.name for m in measures if all(_is_fraction(a, means=False) for a in atoms(m.body))
+            m.name for m in measures if all(is_fraction(a, means=False) for a in atoms(m.body))
         }
-        self._fractions = {
-            m.name
-            for m in measures
-            if m.dimension == NUMBER and all(map(_is_fraction, atoms(m.body)))
-        }
+        self._defaults = {m.name: DefaultTarget(m) for m in measures if options.default_tolerance}
         self._units = {m.name: float(m.unit_factor) for m in measures}
 
     def relevant(self) -> dict[str, Interval]:
@@ -118,9 +84,9 @@ class Assessment:
         """Return the ratio of a measure's half-width to its target."""
         interval = self.intervals[name]
         excess = self.options.excess(interval)
-        if self.has_absolute_tolerance(name):
-            return min(excess, interval.half_width / NEAR_ZERO)
-        return excess
+        default = self._defaults.get(name)
+        width = default.find_width(interval, self.effort) if default else 0.0
+        return min(excess, interval.half_width / width) if 0 < width < math.inf else excess
 
     def worst(self) -> float:
         """Return the largest ratio of a half-width to its target."""
@@ -138,19 +104,14 @@ class Assessment:
             return names
         return names.intersection(self.options.precise_for)
 
-    def has_absolute_tolerance(self, name: str) -> bool:
-        """Return whether the default absolute tolerance applies to a measure."""
-        # Small values keep their relative precision as long as that is cheap.
-        return (
-            self.options.default_tolerance and self.effort >= MIN_EFFORT and name in self._fractions
-        )
-
     def is_negligible(self, name: str) -> bool:
         """Return whether a measure's whole interval is within the absolute tolerance of 0."""
         interval = self.intervals.get(name)
         return (
             interval is not None
-            and self.has_absolute_tolerance(name)
+            and name in self._defaults
+            and self._defaults[name].is_fraction
+            and self.effort >= MIN_EFFORT
             and abs(interval.value) + interval.half_width <= NEAR_ZERO
         )
 

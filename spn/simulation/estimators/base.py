@@ -159,6 +159,7 @@ class Estimation:
         self.terminating = False  # whether replications end at a time or an event
         self.decision = Decision(stopping.DOUBLE)
         self.reason = ""
+        self._correlated_until = 0
         self._set_up(engine)
 
     def _set_up(self, engine: EngineChoice) -> None:
@@ -292,7 +293,10 @@ class Estimation:
 
     def _needs_controls(self, sample: Outcome) -> bool:
         """Return whether the control variates may still be worth their time."""
-        if max(self.decision.growth) <= 1 or stopping.may_gain_by_controls(self.assessment):
+        if sample.batches and not stopping.has_independent_batches(self.assessment):
+            self._correlated_until = self.assessment.effort
+        may_gain = stopping.may_gain_by_controls(self.assessment, self._correlated_until)
+        if max(self.decision.growth) <= 1 or may_gain:
             return True
         return has_heavy_tail(self.estimands, self.assessment, sample)  # They show its effect.
 

@@ -24,7 +24,7 @@ from typing import Protocol
 
 import numpy as np
 
-from spn.core.arrays import Floats
+from spn.core.arrays import Floats, Ints
 from spn.core.compiled.controls import Controls
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.joint import Column
@@ -464,10 +464,14 @@ def group_replications(each: Floats) -> Floats:
     return each if len(each) < 2 * REPLICATIONS else regroup(each, REPLICATIONS)
 
 
+def split_replications(total: int, count: int) -> Ints:
+    """Return the first replication of each of `count` nearly equal groups."""
+    return np.arange(count) * total // count
+
+
 def fold_replications(each: Floats, most: int) -> Floats:
     """Sum replications into at most so many rows, in an array of shape (folds, rows, columns)."""
-    count = min(most, len(each) - len(each) % STREAMS)
-    starts = np.arange(count) * len(each) // count
+    starts = split_replications(len(each), min(most, len(each) - len(each) % STREAMS))
     return np.asarray(np.add.reduceat(each, starts).reshape(STREAMS, -1, each.shape[1]))
 
 

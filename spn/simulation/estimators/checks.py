@@ -21,6 +21,8 @@ from spn.simulation.estimators.heavy_tails import check_heavy_tails
 from spn.simulation.estimators.mixture import ClassMixture
 from spn.simulation.estimators.recurrent_classes import MarkingGraph
 from spn.simulation.estimators.samples import Outcome, get_mean_activity
+from spn.simulation.estimators.stopping import has_independent_batches
+from spn.simulation.estimators.value_ranges import MIN_EFFORT
 
 # A run continues if its limits allow this share of the length that a rule asks for, since its
 # estimate still improves. It gives up on a stall that occurs once in 10^12 steps.
@@ -203,5 +205,9 @@ class Checks:
         if may_have_classes and diagnosis.made_irreversible_choice(self.facts, sample):
             self.min_replications = self._count_required_replications()
             raise NotErgodicError("runs make an irreversible choice")
-        if sample.disagree and (graph is None or not graph.ergodic):
+        # Short runs of a net with a long memory also disagree, and replications would be far slower.
+        is_early = self.assessment.effort < MIN_EFFORT and not has_independent_batches(
+            self.assessment
+        )
+        if sample.disagree and not is_early and (graph is None or not graph.ergodic):
             raise NotErgodicError("independent runs settle at different values")

@@ -37,8 +37,12 @@ from spn.simulation.estimators.batch_means import (
     BATCHES,
     FIRST_BATCH,
     GROUPS,
+    MAX_FITTED_ROWS,
+    REPLICATIONS,
     STREAMS,
+    fold_replications,
     group_replications,
+    split_replications,
 )
 from spn.simulation.estimators.constants import ConstantRewards
 from spn.simulation.estimators.convergence.facts import Problem, Severity
@@ -246,6 +250,8 @@ class HorizonDelayEstimation(AverageEstimation):
         self._overtimes: dict[JobCount, float] = {}
         self._losses: dict[JobCount, float] = {}  # as shares of the jobs
         self._unobserved: list[Cohort] = []
+        self._controls = self._group_controls(sample)
+        groups = GROUPS if self._controls is None else STREAMS * self._controls.shape[1]
         for cohort, columns in self._split_columns(sample):
             finished, lost, unfinished, overtimes = columns[:, :TALLIES].T
             require_given(self.model.net, cohort.delays, lost.sum())
@@ -259,7 +265,9 @@ class HorizonDelayEstimation(AverageEstimation):
             if cohort in self._unobserved:
                 self._pooled[cohort.count] = []
             elif self._only_run is None:
-                self._pooled[cohort.count] = _thin_replications(counts, columns[:, TALLIES:])
+                self._pooled[cohort.count] = _thin_replications(
+                    counts, columns[:, TALLIES:], groups
+                )
             else:
                 self._pooled[cohort.count] = [self._only_run[cohort.count]]
             self._overtimes[cohort.count] = overtimes.min()
@@ -267,6 +275,13 @@ class HorizonDelayEstimation(AverageEstimation):
         if undefined := frozenset(n for x in self._unobserved for n in self._list_measures(x)):
             # Jobs may merely be rare, so a run that is still short goes on.
             self.assessment.problems.append(Problem(Severity.INCONCLUSIVE, "", undefined))
+
+    def _group_controls(self, sample: Sample) -> Floats | None:
+        """Return the control variates of consecutive replications, shape (folds, groups, controls)."""
+        count = min(MAX_FITTED_ROWS, len(sample.each) // REPLICATIONS * REPLICATIONS)
+        if self.checks.controls is None or sample.noise is None or not count:
+            return None
+        return fold_replications(sample.noise, count) @ self.checks.controls.matrix
 
     def _estimate(self, sample: Outcome) -> None:
         super()._estimate(sample)
@@ -286,7 +301,11 @@ class HorizonDelayEstimation(AverageEstimation):
             if quantile >= overtime and not is_known:
                 raise endless_jobs_error(delay, overtime)
             if self._only_run is None:
-                estimate = partial(estimate_quantile, [pooled], measure, level)
+                size = len(pooled) if self._controls is None else self._controls.shape[1]
+                folds = [pooled[k : k + size] for k in range(0, len(pooled), size)]
+                estimate = partial(
+                    estimate_quantile, folds, measure, level, controls=self._controls
+                )
                 self.assessment.set_quantile(measure.name, estimate)
             else:
                 self.assessment.intervals[measure.name] = spanning_interval(
@@ -367,11 +386,12 @@ def _keeps_delays(cohort: Cohort) -> bool:
     return any(delay.quantile is not None for delay in cohort.delays)
 
 
-def _thin_replications(counts: Floats, delays: Floats) -> list[Floats]:
+def _thin_replications(counts: Floats, delays: Floats, groups: int) -> list[Floats]:
     """Return the kept delays by group of replications, such that all jobs are equally likely."""
     share = min(1, delays.shape[1] / max(1, counts.max()))
     # Rounding the running total favours neither the busy replications nor the quiet ones.
     sizes = np.diff(np.floor(share * np.cumsum(counts) + 0.5), prepend=0)
     is_kept = np.arange(delays.shape[1]) < sizes[:, np.newaxis]
-    groups = (np.array_split(x, min(GROUPS, len(counts))) for x in (delays, is_kept))
-    return [group[mask] for group, mask in zip(*groups, strict=True)]
+    starts = split_replications(len(counts), min(groups, len(counts)))
+    parts = (np.split(x, starts[1:]) for x in (delays, is_kept))
+    return [part[mask] for part, mask in zip(*parts, strict=True)]

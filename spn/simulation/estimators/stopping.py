@@ -41,6 +41,9 @@ MAX_BATCH_CORRELATION = 0.3
 # event has occurred often. By judgement, both hold at this effort and relative half-width.
 MATURE_EFFORT = 200_000
 MATURE_WIDTH = 0.05
+# A long line of queues forgets more slowly than its sum suggests. Its batches are long enough once the
+# run has grown by this factor since its rows, each of several batches, were last correlated.
+MATURE_GROWTH = 64
 
 
 @immutable()
@@ -154,8 +157,13 @@ def has_independent_batches(assessment: Assessment) -> bool:
     )
 
 
-def may_gain_by_controls(assessment: Assessment) -> bool:
-    """Return whether control variates narrow the interval that would be furthest from its target."""
+def may_gain_by_controls(assessment: Assessment, correlated_until: int) -> bool:
+    """Return whether control variates narrow the interval that would be furthest from its target.
+
+    `correlated_until` is the last effort at which the rows of the sample were not independent.
+    """
+    if assessment.effort < MATURE_GROWTH * correlated_until:
+        return True
     intervals = assessment.relevant()
     varying = sorted(intervals.keys() - assessment.unseen.keys())
     if assessment.effort < MATURE_EFFORT or not varying:

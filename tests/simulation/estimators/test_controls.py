@@ -9,8 +9,10 @@ import pytest
 from scipy.integrate import quad
 
 import spn
+from spn.core.compiled.controls import ExcessWork
 from spn.simulation.control import Control
 from spn.simulation.estimators import diagnosis
+from spn.simulation.estimators.controls import remaining
 from spn.simulation.estimators.controls.bottlenecks import find_bottlenecks
 from spn.simulation.estimators.controls.hazards import tabulate_hazard
 from spn.simulation.estimators.controls.plan import MAX_CONTROLS, plan_controls
@@ -96,6 +98,55 @@ def test_summed_hazards_have_the_mean_0(name, horizon):
     scores = score_controls(simulator, 2000, horizon)
     assert len(scores) == simulator.controls.matrix.shape[1]
     assert np.abs(scores).max() < 4.5
+
+
+PAIR = """place up = 2, down  timed fail : up -> down ~ exp(rate = {}) servers inf
+    timed fix : down -> up ~ {} servers 1  measure x = P(#up == 0)"""
+POOL = """place q  timed arrive : -> q ~ exp(rate = 9)
+    timed serve : q -> ~ erlang(2, mean = 1) servers 10  measure x = E(max(#q - 10, 0))"""
+
+
+@pytest.mark.parametrize("horizon", [math.inf, 7])
+@pytest.mark.parametrize(
+    "text",
+    [PAIR.format(0.09, "uniform(0, 2)"), PAIR.format(0.09, "erlang(2, mean = 1) speed 2"), POOL],
+)
+@pytest.mark.as_written
+def test_weights_from_remaining_times_keep_the_mean_0(text, horizon):
+    simulator = create_simulator(parse(text))
+    controls = simulator.controls
+    has_pool = any(isinstance(x, ExcessWork) for x in controls.list_weights())
+    assert has_pool or any(source.repairs for source in controls.sources.values())
+    scores = score_controls(simulator, 3000, horizon)
+    assert len(scores) >= 4 and np.abs(scores).max() < 4.5
+
+
+def test_outage_is_replaced_by_the_rest_of_its_repair():
+    """A repair is spared a second failure with the probability (1 - exp(-2 r)) / (2 r)."""
+    rate = 0.002
+    spared = -math.expm1(-2 * rate) / (2 * rate)
+    outage = (1 - (1 - spared) / rate) / (1 + spared / (2 * rate))
+    result = spn.simulate(parse(PAIR.format(rate, "uniform(0, 2)")), seed=1, precision=0.01)
+    assert result.converged and get_gain(result) > 20
+    assert abs(result["x"] - outage) <= 2 * result.measures["x"].error
+
+
+def test_remaining_work_explains_the_queue_of_a_pool(monkeypatch):
+    model = parse(POOL)
+    options = {"seed": 1, "precision": 0.01}
+    result = spn.simulate(model, **options)
+    assert abs(result["x"] - spn.solve(model)["x"]) <= 2 * result.measures["x"].error
+    monkeypatch.setattr(remaining, "MIN_POOL", 11)
+    assert get_gain(result) > 1.5 * get_gain(spn.simulate(model, **options))
+
+
+def test_quantile_over_a_horizon_has_controls():
+    model = parse(f"{MG1}  measure x = quantile(0.9, time from arrive to serve)")
+    options = {"seed": 1, "horizon": 100, "precision": 0.02}
+    result = spn.simulate(model, **options)
+    plain = spn.simulate(model, **options | {"engine": "python", "precision": 0.2})
+    assert get_gain(result) > 2 and get_gain(plain) == 1
+    assert abs(result["x"] - plain["x"]) <= 2 * plain.measures["x"].error
 
 
 def test_table_of_a_hazard_leaves_out_a_kink():

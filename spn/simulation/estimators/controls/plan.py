@@ -10,7 +10,7 @@ import numpy as np
 
 from spn.core.compiled import CompiledNet
 from spn.core.compiled.clocks import is_positive_constant
-from spn.core.compiled.controls import Controls, Source
+from spn.core.compiled.controls import Controls, Source, Weight
 from spn.core.expr.nodes import (
     COMPARISONS,
     LOGICAL,
@@ -52,6 +52,7 @@ from spn.core.net.timers import find_timers
 from spn.simulation.engines.direct import find_clock_rate
 from spn.simulation.estimators.controls.bottlenecks import find_bottlenecks
 from spn.simulation.estimators.controls.hazards import tabulate_hazard
+from spn.simulation.estimators.controls.remaining import find_repairs, weigh_pools
 from spn.simulation.estimators.controls.triggers import (
     find_empty_places,
     find_triggers,
@@ -103,6 +104,10 @@ def plan_controls(compiled: CompiledNet, measures: Sequence[Measure]) -> Control
     triggers = _find_triggers(net, measures, sources, choices) if is_searched else {}
     most = (MAX_CONTROLS - n_keys) // (len(focused) or n_keys)
     weights = _choose_weights(net, measures, focused or queues, triggers, most)
+    for queue, added in weigh_pools(net, sources, queues):
+        near = (i for i in weights if queue in weights[i])
+        weights |= {i: list(dict.fromkeys([*weights[i], *added]))[:most] for i in near}
+    repairs = group_pairs(find_repairs(net, {i: sources[i] for i in triggers if i in sources}))
     slots: dict[Slot, int] = {}
 
     def locate(rank: int, key: Hashable) -> int:
@@ -120,6 +125,10 @@ def plan_controls(compiled: CompiledNet, measures: Sequence[Measure]) -> Control
         if i in triggers:
             # The hazards of all transitions add up to that of the event.
             sources[i] = _add_hazard(compiled, i, sources[i], (triggers[i], locate(HAZARD, "")))
+        if i in repairs:
+            arrays = {r: get_array(net.transitions[r].name) for r in repairs[i]}
+            outages = {r: (triggers[i], locate(HAZARD, (key, name))) for r, name in arrays.items()}
+            sources[i] = replace(sources[i], repairs=outages)
 
     timed = index_timed_transitions(net)
     heavy = {
@@ -165,11 +174,11 @@ def _choose_weights(
     nearest: Mapping[int, list[Node]],
     triggers: Mapping[int, Node],
     most: int,
-) -> dict[int, list[Node]]:
+) -> dict[int, list[Weight]]:
     """Return at most so many weights for each source, from the queues that are `nearest` to it."""
     approaches = list_approaches(net, triggers.values())
     has_tail = any(map(_is_tail, list_atoms(measures)))
-    weights = {}
+    weights: dict[int, list[Weight]] = {}
     for i, queues in nearest.items():
         own = queues
         if approaches and any(places_of(x) <= places_of(approaches[0]) for x in queues):
@@ -179,7 +188,7 @@ def _choose_weights(
             # straight line cannot express.
             bends = [call("min", queues[0], k) for k in KNOTS]
             own = [queues[0], *bends, *queues[1 : MAX_WEIGHTS - 1]]
-        weights[i] = own[:most]
+        weights[i] = [*own[:most]]
     return weights
 
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.net.model import ArcKind, Transition, place_index
+from spn.core.net.model import ArcKind, Transition, find_arc_places, place_index
 from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.barriers import count_inputs
@@ -67,9 +67,10 @@ def check_diffusion(
         return
     family = facts.families == np.bincount(facts.families, clocks).argmax()
     busiest = int(np.argmax(np.where(family, clocks, 0.0)))
-    # A job also passes a transition if its clock is cancelled, as the timeouts of most queued
-    # requests are. The direct method counts no starts.
-    passages = max(firings[busiest], counters[Counter.STARTS, busiest] / len(runs))
+    # A job also passes a transition if its clock is cancelled or moves on with it, as the timeouts of
+    # most queued requests do. The direct method counts no starts.
+    starts = counters[Counter.STARTS, busiest] / len(runs)
+    passages = max(firings[busiest], starts, _count_departures(facts, firings, busiest))
     period = runs[0].duration * _count_cohort(facts, runs, busiest) / passages
     # This is the variance that one job's phase gains in a run. One very long delay shifts a job no
     # better than one of a whole cycle does.
@@ -88,6 +89,12 @@ def check_diffusion(
             "set a horizon, or give the delays more variance"
         )
         yield Problem(Severity.MINOR, message, facts.affected_by_group(busiest), slow_start=True)
+
+
+def _count_departures(facts: NetFacts, firings: Floats, i: int) -> float:
+    """Return the firings that have taken tokens from an input of a transition, for the quietest."""
+    inputs = [find_arc_places(t, ArcKind.INPUT) for t in facts.net.transitions]
+    return min((float(firings @ [p in x for x in inputs]) for p in inputs[i]), default=0.0)
 
 
 def _count_cohort(facts: NetFacts, runs: Sequence[Activity], i: int) -> float:
