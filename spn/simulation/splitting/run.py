@@ -37,6 +37,7 @@ from spn.routes.jobs.delays import expand_mean_delays
 from spn.routes.open_questions import require_measures
 from spn.simulation.control import Control, Progress, SimulationStoppedError
 from spn.simulation.engines.protocol import Engine
+from spn.simulation.estimators import estimands
 from spn.simulation.estimators.base import Estimation
 from spn.simulation.estimators.batch_means import Batches, NotErgodicError, Replications
 from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, Problem, Severity
@@ -46,9 +47,10 @@ from spn.simulation.estimators.stopping import DOUBLE, Decision
 from spn.simulation.estimators.terminating import TransientConstants, TransientEstimation
 from spn.simulation.estimators.transient import check_measures_supported, length, transient_rewards
 from spn.simulation.estimators.value_ranges import ValueRanges
+from spn.simulation.executors import ControlFlowError
 from spn.simulation.options import SimulationOptions, check_engine, check_options, check_types
 from spn.simulation.record import FinalState
-from spn.simulation.run import merge_results
+from spn.simulation.run import merge_results, simulate
 from spn.simulation.splitting.blind_spots import find_blind_spots
 from spn.simulation.splitting.importance import Importance, derive_importance, parse_importance
 from spn.simulation.splitting.pilot import MAX_LEVELS, Pilot
@@ -107,7 +109,7 @@ def splitting(  # noqa: PLR0913 (one keyword for each option)
     levels : sequence of float, optional
         Increasing thresholds. By default a pilot run chooses them.
     precision : float, default 0.1
-        Target half-width relative to the value.
+        Target half-width relative to the value. If the pilot run sets no thresholds, the default is 0.01.
     seed, confidence, replications, warmup, max_seconds, max_firings, progress, engine
         See :func:`spn.simulate`.
 
@@ -172,11 +174,19 @@ def splitting(  # noqa: PLR0913 (one keyword for each option)
             progress=progress,
         )
         run = _LongRun if math.isinf(sort.horizon) else _ToHorizon
-        results.append(run(part, options, control, engine, sort, how, request.thresholds).result())
-        if control.interrupted:
+        estimation = run(part, options, control, engine, sort, how, request.thresholds)
+        try:
+            results.append(estimation.result())
+        except _NoLevelsError:
+            results.append(estimation.simulate_plainly(precision or estimands.PRECISION, engine))
+        if results[-1].interrupted:
             break
     result = results[0] if len(parts) == 1 else _merge_with_levels(model, results)
     return with_failures(result, whole_model.measures, failures)
+
+
+class _NoLevelsError(ControlFlowError):
+    """The pilot run has found no threshold at which splitting would help."""
 
 
 @immutable()
@@ -330,8 +340,32 @@ class _Split(Estimation):
                 self.control.interrupt()
             return False
         self.remarks += pilot.notes
+        if not simulator.levels.thresholds:
+            raise _NoLevelsError
         self.reason = f"{self.HOW}, split by RESTART; importance: {self.importance.how}"
         return True
+
+    def simulate_plainly(self, precision: float, engine: EngineChoice) -> Result:
+        """Leave the measures to the ordinary simulator, which has control variates."""
+        control = self.control
+        result = simulate(
+            self.model,
+            seed=self.options.seed,
+            precision=precision,
+            confidence=self.options.confidence,
+            replications=self.options.replications if self.sort.horizon < math.inf else None,
+            warmup=self.options.warmup,
+            max_seconds=control.max_seconds - control.seconds(),
+            max_firings=control.remaining_firings(),
+            progress=control.progress,
+            engine=engine,
+        )
+        note = (
+            "no thresholds were set, because the event is not rare or the importance does not lead "
+            "to it: this is plain simulation"
+        )
+        result = replace(result, details={**result.details, "levels": []})
+        return result.with_notes(*map(Note, [*self.remarks, note]))
 
     def _decide(self, sample: Outcome) -> Decision:
         """Extend the stopping rule to continue while few roots carry an estimate."""
@@ -345,7 +379,7 @@ class _Split(Estimation):
         simulator = self._split_simulator()
         # If the pilot did not reach the event, the highest region is far more likely than it.
         visits = simulator.tally.hits[-1:].sum() * simulator.levels.weights()[-1]
-        is_rare = simulator.levels.thresholds and (self.remarks or visits < MIN_RARE_EVENTS)
+        is_rare = self.remarks or visits < MIN_RARE_EVENTS
         super()._assess(sample)
         if is_rare:
             counters, duration = sum_activity(sample)
@@ -379,7 +413,7 @@ class _Split(Estimation):
         carried = int(tally.sums["positive"][k])
         if total == 0:
             return "the rare event was never observed"
-        if tally.sums["sum"][k] < MOSTLY * total or not len(tally.hits):
+        if tally.sums["sum"][k] < MOSTLY * total:
             return ""
         if carried < FEW_ROOTS:
             return f"only {count(carried, 'independent root')} of {tally.count:,} contributed"
@@ -411,7 +445,7 @@ class _Split(Estimation):
             ),
             None,
         )
-        if k is None or not len(tally.hits):
+        if k is None:
             return None
         shift = tally.sums["sum"][k] ** 2 / tally.count if self.sort.at_end else 0.0
         now = tally.sums["squares"][k] - shift
@@ -440,16 +474,10 @@ class _Split(Estimation):
         return {**super()._details(sample), **own, "roots": tally.count, "levels": table}
 
     def _notes(self, sample: Outcome) -> Iterable[Note]:
-        simulator = self._split_simulator()
         yield from super()._notes(sample)
         yield from map(Note, self.remarks)
         for doubt in self._doubts():
             yield Note(f"{doubt}: the estimate is unreliable; try another importance function")
-        if not simulator.levels.thresholds:
-            yield Note(
-                "no thresholds were set, because the event is not rare or the importance does "
-                "not lead to it: this is plain simulation"
-            )
 
     def _recorded_options(self) -> dict[str, Any]:
         return {

@@ -349,3 +349,11 @@ def test_plain_simulation_points_to_splitting(room: int, is_rare: bool) -> None:
     result = spn.simulate(model, seed=1, precision=1e-4, max_firings=3e6)
     assert not result.converged
     assert any("splitting=auto" in str(note) for note in result.notes) == is_rare
+
+
+def test_without_thresholds_the_target_is_that_of_a_plain_simulation() -> None:
+    model = spn.parse("""units none  place up = 1, down  measure x = P(#down > 0)
+        timed fail : up -> down ~ exp(mean = 1000)  timed fix : down -> up ~ det(1)""")
+    result = splitting(model, seed=1)
+    assert result.converged and "plain simulation" in str(result)
+    assert abs(result["x"] - 1 / 1001) / 2 <= result.measures["x"].error <= 0.01 * result["x"]
