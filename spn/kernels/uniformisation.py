@@ -7,7 +7,7 @@ padded with zeros to equal length. Entry j of row i is at ``starts[i // 4] + 4 j
 
 from typing import Any
 
-from cython import bint, cast, cfunc, double, exceptval, gil, nogil, pointer, sizeof, void
+from cython import address, bint, cast, cfunc, double, exceptval, gil, nogil, pointer, sizeof, void
 from cython.cimports.libc.math import fabs
 from cython.cimports.spn.kernels.common import (
     CHECK_INTERVAL,
@@ -173,3 +173,27 @@ def uniformise(
                 break
             x, y = y, x
     return products
+
+
+def absorb(
+    starts: Int64Vector,
+    sources: Int32Vector,
+    moves: Vector,
+    diagonal: Vector,
+    x: Vector,
+    target: Index,
+    absorbed: Vector,
+) -> None:
+    """Multiply the padded ``x`` by P in place, and after each product move its ``target`` entry out.
+
+    These entries fill ``absorbed``, whose length must be even.
+    """
+    arena = Arena()
+    other: pointer[double] = cast(pointer[double], arena.allocate(len(x), sizeof(double)))
+    current: pointer[double] = address(x[0])
+    with nogil:
+        for k in range(len(absorbed)):
+            multiply_slices(starts, sources, moves, diagonal, current, other)
+            absorbed[k] = other[target]
+            other[target] = 0.0
+            current, other = other, current

@@ -1,21 +1,40 @@
 """First-passage times of a Markov chain."""
 
 import math
+from collections.abc import Callable
 
 import numpy as np
 
 from spn.core import budget
-from spn.core.arrays import Flags, Floats
+from spn.core.arrays import Flags, Floats, sum_tails
 from spn.core.expr.nodes import Exact
 from spn.solvers.markov.longrun import long_run, solve_with_restart
 from spn.solvers.markov.stationary import TOLERANCE
-from spn.solvers.markov.transient import Propagator
+from spn.solvers.markov.transient import MANY_STEPS, QUICK_WORK, SQUARED, Propagator, poisson
 from spn.statespace.space import Rates, compressed
 
 ALMOST_ONE = math.nextafter(1.0, 0.0)  # however improbable, a miss makes the mean infinite
 ROUNDING = 1e-15  # relative error of a probability
 QUANTILE_ERROR = 1e-4  # relative error beyond which a quantile has not converged
 MAX_ITERATIONS = 200  # of the search for a quantile
+SAFE_DEVIATIONS = 10  # of a Poisson distribution
+
+
+def _make_shortfall(absorbed: Floats, left: float, level: Exact) -> Callable[[float], float]:
+    """Return `level` minus the distribution function, by the mean number of jumps.
+
+    Each jump has `absorbed` some mass, and the last has `left` the rest. The smaller tail is summed.
+    """
+    if level <= 0.5:
+        gaps = float(level) - np.cumsum(absorbed)
+    else:
+        gaps = sum_tails(np.append(absorbed[1:], left)) - float(1 - level)
+
+    def shortfall(mean: float) -> float:
+        first, weights = poisson(mean)
+        return float(weights @ gaps.take(first + np.arange(len(weights)), mode="clip"))
+
+    return shortfall
 
 
 class Passage:
@@ -112,6 +131,12 @@ class Passage:
         propagator = Propagator(self.rates)
         low = 0.0
         high = 1.0 / propagator.q
+        if self.rates.n > SQUARED:
+            jumps, is_found = self._count_jumps(propagator, level)
+            high *= jumps
+            if is_found:
+                self.methods.append(f"uniformisation (q t = {jumps:.3g})")
+                return high
         p = self.initial
         while self._shortfall(beyond := propagator.advance(p, high - low)[0], level) > 0:
             budget.check()
@@ -121,6 +146,45 @@ class Passage:
         time = self._find_root(propagator, p, low, high, level)
         self._record(propagator)
         return time
+
+    def _count_jumps(self, propagator: Propagator, level: Exact) -> tuple[float, bool]:
+        """Return a quantile times the rate q and True, or a lower bound if the chain is too stiff.
+
+        The distribution function is a Poisson mixture of the probabilities of absorption within k
+        jumps. One sequence of products therefore serves all the times that a search tries.
+        """
+        most = max(MANY_STEPS, QUICK_WORK / (self.rates.n + len(self.rates.values)))
+        parts = [self.initial[self.hub :]]
+        count = 0
+        crossing = math.inf  # jumps after which the level is reached
+        for absorbed, left in propagator.chain.follow_absorption(self.initial, self.hub):
+            parts.append(absorbed)
+            count += len(absorbed)
+            if left <= 1 - level:
+                crossing = min(crossing, count)
+            elif count > most:
+                return count, False
+            # Later jumps have a Poisson probability below 1e-18 at the mean `safe`.
+            safe = max(0.0, math.sqrt(count) - SAFE_DEVIATIONS / 2) ** 2
+            if safe < crossing / 2:
+                continue
+            shortfall = _make_shortfall(np.concatenate(parts), left, level)
+            if shortfall(safe) <= 0:
+                return self._bisect(shortfall, safe, level), True
+            if count > 2 * most:  # The distribution function is nearly flat at the level.
+                break
+        return count, False
+
+    def _bisect(self, shortfall: Callable[[float], float], high: float, level: Exact) -> float:
+        """Return the root of a falling function between 0 and `high`."""
+        low = 0.0
+        while high - low > ROUNDING * high:
+            middle = (low + high) / 2
+            low, high = (middle, high) if shortfall(middle) > 0 else (low, middle)
+        if shortfall(high * (1 - QUANTILE_ERROR)) < ROUNDING * float(min(level, 1 - level)):
+            self.converged = False
+            self.is_flat = True
+        return high
 
     def _shortfall(self, p: Floats, level: Exact) -> float:
         """Return `level` minus the probability of the target, computed from the smaller tail."""

@@ -1,5 +1,7 @@
 """Weighted sums of the powers of a uniformised chain, applied to a vector."""
 
+from collections.abc import Iterator
+
 import numpy as np
 
 from spn import kernels
@@ -8,6 +10,7 @@ from spn.core.arrays import Floats, sum_tails
 from spn.statespace.space import Rates
 
 SLICE = 4  # rows that :mod:`spn.kernels.uniformisation` interleaves
+JUMPS = 32  # in one call of the kernel that follows an absorption
 ROUNDING = 1e-16
 
 
@@ -63,3 +66,14 @@ class UniformisedChain:
         )
         budget.spend_kernel_remainder(products * self._entries)
         return after, spent, products
+
+    def follow_absorption(self, initial: Floats, target: int) -> Iterator[tuple[Floats, float]]:
+        """Yield without end the mass that enters an absorbing state in some jumps, and all that is left."""
+        x = np.zeros(len(self._diagonal))
+        x[: len(initial)] = initial
+        x[target] = 0.0
+        while True:
+            absorbed = np.empty(JUMPS)
+            kernels.absorb(*self._slices, self._diagonal, x, target, absorbed)
+            budget.spend_arithmetic(JUMPS * self._entries)
+            yield absorbed, float(x.sum())

@@ -180,11 +180,12 @@ class Propagator:
     def _products(self, p: Floats, mean: float) -> tuple[Floats, Floats]:
         first, weights = poisson(mean)
         survival = np.concatenate([sum_tails(weights)[1:], [0.0]])  # P(N > first + i)
-        after, spent, _ = self._chain.sum_powers(p, weights, survival, first, cut_tail=True)
+        after, spent, _ = self.chain.sum_powers(p, weights, survival, first, cut_tail=True)
         return after, spent / self.q
 
     @cached_property
-    def _chain(self) -> UniformisedChain:
+    def chain(self) -> UniformisedChain:
+        """The matrix of one jump."""
         stay = 1.0 - self.rates.exits() / self.q
         return UniformisedChain(self.rates, self.q, stay, STEADY_TOLERANCE)
 

@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from scipy.linalg import expm
+from scipy.stats import gamma
 
 from spn.core.arrays import Floats
 from spn.solvers.markov import stationary
@@ -110,6 +111,27 @@ def test_stages_in_a_row() -> None:
     ):
         assert time.within(t) == pytest.approx(p, rel=1e-12)
         assert time.quantile(p) == pytest.approx(t, rel=1e-9)
+
+
+@pytest.mark.parametrize("level", [1e-20, 0.01, 0.5, 0.99, 1 - 2**-40])
+@pytest.mark.parametrize("escape", [0.0, 1e-3])
+def test_quantile_of_a_large_chain(level: float, escape: float) -> None:
+    """1,500 stages make an Erlang distribution, after the first has let some paths escape."""
+    arcs = [(0, 1, 2.0 * (1 - escape)), (0, 1501, 2.0 * escape)][: 2 if escape else 1]
+    rates = chain(1502, arcs + [(k, k + 1, 2.0) for k in range(1, 1500)])
+    time = Passage(rates, start(1502), np.arange(1502) == 1500)
+    share = level / (1 - escape)
+    expected = gamma.ppf(share, 1500, scale=0.5) if share < 1 else math.inf
+    assert time.quantile(level) == pytest.approx(expected, rel=1e-9) and time.converged
+
+
+@pytest.mark.heavy
+def test_quantile_of_a_large_stiff_chain() -> None:
+    """Each state of a fast ring leaves it at the same slow rate."""
+    n = 1200
+    arcs = [(k, (k + 1) % n, 1.0) for k in range(n)] + [(k, n, 1e-8) for k in range(n)]
+    time = Passage(chain(n + 1, arcs), start(n + 1), np.arange(n + 1) == n)
+    assert time.quantile(0.5) == pytest.approx(1e8 * math.log(2), rel=1e-6)
 
 
 def test_a_target_that_may_be_missed() -> None:
