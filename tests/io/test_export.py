@@ -279,6 +279,7 @@ measure t = E(time until #c == 2)
 """
 
 
+@pytest.mark.as_written
 def test_storm_solves_the_program(tmp_path: Path) -> None:
     storm = pytest.importorskip("tests.io.storm")
     model = parse(RICH)
@@ -295,6 +296,7 @@ def test_storm_solves_the_program(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.as_written
 def test_storm_solves_jani(tmp_path: Path) -> None:
     storm = pytest.importorskip("tests.io.storm")
     model = parse(RICH)

@@ -12,7 +12,8 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from spn.core.arrays import Floats
-from spn.core.net.model import ArcKind, Transition, find_arc_places, place_index
+from spn.core.net.model import ArcKind, Net, Transition, place_index, transition_index
+from spn.core.net.timers import find_timers
 from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.barriers import count_inputs
@@ -67,10 +68,10 @@ def check_diffusion(
         return
     family = facts.families == np.bincount(facts.families, clocks).argmax()
     busiest = int(np.argmax(np.where(family, clocks, 0.0)))
-    # A job also passes a transition if its clock is cancelled or moves on with it, as the timeouts of
-    # most queued requests do. The direct method counts no starts.
-    starts = counters[Counter.STARTS, busiest] / len(runs)
-    passages = max(firings[busiest], starts, _count_departures(facts, firings, busiest))
+    # A job also passes a transition if its clock is cancelled, as the timeouts of most queued
+    # requests are. The direct method counts no starts.
+    starts = counters[Counter.STARTS, _list_arms(facts.net, busiest)].sum()
+    passages = max(firings[busiest], starts / len(runs))
     period = runs[0].duration * _count_cohort(facts, runs, busiest) / passages
     # This is the variance that one job's phase gains in a run. One very long delay shifts a job no
     # better than one of a whole cycle does.
@@ -91,10 +92,11 @@ def check_diffusion(
         yield Problem(Severity.MINOR, message, facts.affected_by_group(busiest), slow_start=True)
 
 
-def _count_departures(facts: NetFacts, firings: Floats, i: int) -> float:
-    """Return the firings that have taken tokens from an input of a transition, for the quietest."""
-    inputs = [find_arc_places(t, ArcKind.INPUT) for t in facts.net.transitions]
-    return min((float(firings @ [p in x for x in inputs]) for p in inputs[i]), default=0.0)
+def _list_arms(net: Net, i: int) -> list[int]:
+    """Return the transitions in which the clocks of a transition can start, since they follow a job."""
+    index = transition_index(net)
+    timers = ([index[t.name] for t in timer.arms.values()] for timer in find_timers(net))
+    return next((arms for arms in timers if i in arms), [i])
 
 
 def _count_cohort(facts: NetFacts, runs: Sequence[Activity], i: int) -> float:
