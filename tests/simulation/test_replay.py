@@ -141,7 +141,7 @@ def test_random_service_gets_an_interval(tmp_path, rows):
     later = np.concatenate([times + k * period for k in range(count)]) / 1000
     waits = list_waits(later, np.random.default_rng(0).exponential(2, len(later)), 5)
     text = QUEUE.replace('replay("log.csv", column = "service_ms")', "exp(mean = 2 s)")
-    result = spn.solve(load(tmp_path, text, workers=5), seed=1)
+    result = spn.solve(load(tmp_path, text, workers=5), seed=1, precision=0.01)
     assert result.converged
     assert result["mean"] == pytest.approx(waits.mean(), rel=0.025)
     assert result["p99"] == pytest.approx(find_p99(waits), rel=0.025)
