@@ -281,7 +281,7 @@ class HorizonDelayEstimation(AverageEstimation):
         count = min(MAX_FITTED_ROWS, len(sample.each) // REPLICATIONS * REPLICATIONS)
         if self.checks.controls is None or sample.noise is None or not count:
             return None
-        return fold_replications(sample.noise, count) @ self.checks.controls.matrix
+        return np.asarray(fold_replications(sample.noise, count) @ self.checks.controls.matrix)
 
     def _estimate(self, sample: Outcome) -> None:
         super()._estimate(sample)
