@@ -149,7 +149,7 @@ def record_hazards(sim: pointer[Simulation], time: double) -> void:
 @exceptval(check=False)
 def time_left(sim: pointer[Simulation], t: Index) -> double:
     """Return the seconds until the earliest clock of ``t`` expires, or 0 if it has none queued."""
-    if sim.queue.positions[t] == 0:
+    if sim.clock_rates != NULL or sim.queue.positions[t] == 0:  # The direct method has no queue.
         return 0.0
     return sim.queue.events[sim.queue.positions[t] - 1].due.high / sim.net.ticks - sim.state.time
 

@@ -355,7 +355,7 @@ class _Split(Estimation):
             confidence=self.options.confidence,
             replications=self.options.replications if self.sort.horizon < math.inf else None,
             warmup=self.options.warmup,
-            max_seconds=control.max_seconds - control.seconds(),
+            max_seconds=max(0.0, control.max_seconds - control.seconds()),
             max_firings=control.remaining_firings(),
             progress=control.progress,
             engine=engine,

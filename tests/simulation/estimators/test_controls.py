@@ -109,7 +109,13 @@ POOL = """place q  timed arrive : -> q ~ exp(rate = 9)
 @pytest.mark.parametrize("horizon", [math.inf, 7])
 @pytest.mark.parametrize(
     "text",
-    [PAIR.format(0.09, "uniform(0, 2)"), PAIR.format(0.09, "erlang(2, mean = 1) speed 2"), POOL],
+    [
+        PAIR.format(0.09, "uniform(0, 2)"),
+        PAIR.format(0.09, "erlang(2, mean = 1) speed 2"),
+        PAIR.format(0.09, "exp(mean = 1)"),
+        PAIR.format(9, "uniform(0, 2)").replace("servers inf", "servers inf speed 0.01"),
+        POOL,
+    ],
 )
 @pytest.mark.as_written
 def test_weights_from_remaining_times_keep_the_mean_0(text, horizon):
@@ -118,7 +124,7 @@ def test_weights_from_remaining_times_keep_the_mean_0(text, horizon):
     has_pool = any(isinstance(x, ExcessWork) for x in controls.list_weights())
     assert has_pool or any(source.repairs for source in controls.sources.values())
     scores = score_controls(simulator, 3000, horizon)
-    assert len(scores) >= 4 and np.abs(scores).max() < 4.5
+    assert len(scores) >= 3 and np.abs(scores).max() < 4.5
 
 
 def test_outage_is_replaced_by_the_rest_of_its_repair():

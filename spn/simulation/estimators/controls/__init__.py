@@ -13,9 +13,9 @@ length of a queue as the weight, the controls explain most of the noise in that 
 condition that the next failure is fatal, they explain nearly all the noise in a time to failure.
 
 ``plan`` chooses the controls, in a large net for its ``bottlenecks``. For a rare event, ``triggers``
-finds the weights and ``hazards`` tabulates the hazard. ``remaining`` adds weights from the running clocks.
-:mod:`spn.kernels.controls` accumulates the
-controls, and ``regression`` subtracts them. They never change a trajectory.
+finds the weights and ``hazards`` tabulates the hazard. ``remaining`` adds weights from the running
+clocks. :mod:`spn.kernels.controls` accumulates the controls, and ``regression`` subtracts them. They
+never change a trajectory.
 
 References
 ----------

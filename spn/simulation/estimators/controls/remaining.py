@@ -31,7 +31,7 @@ def find_repairs(net: Net, failures: Mapping[int, Source]) -> list[tuple[int, in
         (i, repair)
         for i, source in failures.items()
         for repair, mean in means.items()
-        if 0 < source.rate * mean < MAX_REPAIR_SHARE
+        if repair != i and 0 < source.rate * mean < MAX_REPAIR_SHARE
     ]
     return pairs if len(pairs) <= MAX_PAIRS else []
 
