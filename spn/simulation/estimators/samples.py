@@ -22,6 +22,7 @@ from spn.simulation.record import FinalState
 # about this many times the difference between the two halves of the rest.
 BIAS_PER_DRIFT = 3.0
 CONSTANT_TOLERANCE = 1e-12  # relative difference attributed to rounding
+SHARE_TOLERANCE = 1e-6  # by which a share may exceed 1, as the difference of two long integrals
 # Control variates are used if they reduce a half-width at least to this share. A smaller gain may
 # be chance, and always taking the narrower of two intervals would lower the coverage.
 MAX_CONTROLLED_SHARE = 0.85
@@ -114,6 +115,10 @@ class Sample:
         plain = self._compute_interval(function, confidence, magnitude)
         if self.controlled is None or not 0 < plain.half_width < math.inf:
             return plain
+        # A regression on a few episodes fits them, and would hide that the long ones are missing.
+        size = self._find_size(function, plain)
+        if self.batches and 0 < size**2 < MIN_RARE_EVENTS * plain.parts[0].variance:
+            return plain
         narrow = self.controlled.interval(function, confidence, magnitude)
         least = self._bound_missed(function, plain)
         half_width = math.hypot(narrow.half_width, least)
@@ -147,11 +152,18 @@ class Sample:
         if self.is_complete and size:
             return RULE_OF_THREE * variance / size
         observations = self.streams * self.batches or self.replications
-        if 0.5 < size < 1 and all(function(x) <= 1 for x in self._list_rates()):
-            size = 1 - size  # The exceptions are the events.
+        size = self._find_size(function, plain)
         return RULE_OF_THREE * max(
             math.sqrt(variance / observations), variance / size if size else 0.0
         )
+
+    def _find_size(self, function: Function, plain: Interval) -> float:
+        """Return the part of an estimate that its events make up. Near 1, these are the exceptions."""
+        size = max(abs(plain.value), plain.magnitude)
+        is_complement = 0.5 < size < 1 and all(
+            function(x) <= 1 + SHARE_TOLERANCE for x in self._list_rates()
+        )
+        return 1 - size if is_complement else size
 
     def _list_rates(self) -> Iterator[Floats]:
         return (row[1:] / row[0] for row in self.rows if row[0] > 0)
