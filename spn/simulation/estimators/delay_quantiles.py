@@ -94,7 +94,7 @@ def _estimate_share(
     if controls is not None:
         adjusted, _ = subtract_noise(rows, controls)
         controlled = replace(sample, rows=group_runs(adjusted))
-        sample = replace(sample, batches=rows.shape[1], controlled=controlled)
+        sample = replace(sample, batches=rows.shape[1], controlled=controlled, min_episodes=0)
     return sample.interval(lambda a: float(a[0]), confidence)
 
 

@@ -79,6 +79,9 @@ class Sample:
         The control variates that were subtracted there. A small sample cannot support all.
     is_complete : bool
         Whether every transition and every marking of the net has provably occurred often.
+    min_episodes : int
+        The events that an estimate needs for control variates. A quantile requires none here, since
+        it meets its target only with many.
     """
 
     rows: Floats
@@ -103,6 +106,7 @@ class Sample:
     controlled: Sample | None = None
     used_controls: Sequence[int] = ()
     is_complete: bool = False
+    min_episodes: int = MIN_RARE_EVENTS
 
     def averages(self) -> Floats:
         """Return the averages of the rewards."""
@@ -117,7 +121,7 @@ class Sample:
             return plain
         # A regression on a few episodes fits them, and would hide that the long ones are missing.
         size = self._find_size(function, plain)
-        if self.batches and 0 < size**2 < MIN_RARE_EVENTS * plain.parts[0].variance:
+        if self.batches and 0 < size**2 < self.min_episodes * plain.parts[0].variance:
             return plain
         narrow = self.controlled.interval(function, confidence, magnitude)
         least = self._bound_missed(function, plain)

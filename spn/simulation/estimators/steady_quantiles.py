@@ -47,7 +47,7 @@ from spn.simulation.estimators.quantiles import (
     is_integer_valued,
     spanning_interval,
 )
-from spn.simulation.estimators.samples import Outcome
+from spn.simulation.estimators.samples import Outcome, Sample
 from spn.simulation.estimators.stopping import DOUBLE, STOP, Decision
 from spn.simulation.estimators.support import SupportFinder
 from spn.simulation.estimators.value_ranges import MIN_EFFORT
@@ -225,6 +225,8 @@ class SteadyStateQuantiles(AverageEstimation):
         return Decision(DOUBLE)
 
     def _estimate(self, sample: Outcome) -> None:
+        if isinstance(sample, Sample):
+            sample = replace(sample, min_episodes=0)
         band = cache(lambda confidence: [sample.interval(f, confidence) for f in self.cuts.shares])
         self.assessment.unseen = {}
         self.assessment.intervals = {}
