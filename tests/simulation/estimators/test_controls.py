@@ -374,3 +374,12 @@ def test_paired_difference_is_corrected():
     busy, quiet = (row.measures["x"].error for row in table.rows)
     assert gap.error < (busy - quiet) / 2
     assert "control variates" in str(table)
+
+
+@pytest.mark.parametrize("seed", [28, 51, 56])
+def test_controls_do_not_hide_that_episodes_are_few(seed):
+    """These runs begin with only a few short congestions."""
+    model = parse("""place q  timed arrive : -> q ~ exp(rate = 0.8)
+        timed serve : q -> ~ exp(rate = 1) servers 1  measure x = P(#q < 25)""")
+    result = spn.simulate(model, seed=seed, precision=0.01)
+    assert abs(result["x"] - (1 - 0.8**25)) <= result.measures["x"].error
