@@ -593,7 +593,7 @@ class Result(Tabular):
             elif runs := options.get("replications"):
                 reason = f"there were only {runs} runs; raise --replications"
             elif (e.half_width or 0.0) <= (target := options.get("absolute") or NEAR_ZERO):
-                width = f"± {number(target)}" if options.get("absolute") else "that"
+                width = f"± {number(target)}" if options.get("absolute") else "this width"
                 reason = f"{width} counts as precise enough for a small value; `--precision 1%` sets a relative target instead"
             else:
                 continue

@@ -28,7 +28,7 @@ def test_profiler_that_slows_a_host_limited_job_for_good():
         ("resnet50", "all-reduce", 0.05),
         ("gpt2", "all-reduce", 0.05),
         ("llama-1b", "fsdp", 0.1),
-        # Their hosts limit these two. Without its work, they are off by 20 and 58 %.
+        # The host limits these two. Without the work of DDP and FSDP, they are off by 20 and 58 %.
         ("resnet18-small", "all-reduce", 0.15),
         ("bert", "fsdp", 0.15),
     ],
